@@ -88,8 +88,9 @@ crate::entity! {
         successor: Field<String>,
         /// The name of the volume that gets the files of this dropped one at the next start of the space.
         replaces: Field<String>,
-        /// Whether another volume has got the files of this dropped one, which then has only its name.
-        handed_over: Field<bool>,
+        /// Whether this dropped volume has given its files to another one, or has got its replaced ones. Lists show it
+        /// only while it has files.
+        exchanged: Field<bool>,
     }
 }
 

@@ -18,8 +18,6 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// How long after a restart a server may still list the volumes as they were before it.
 const MAX_LAG: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The cause of a volume whose files are kept, although no service uses them.
-const UNUSED: &str = "no service uses it";
 
 /// Reattaches an unused volume, and returns it with the outcome. If its space is `running`, waits for the restart.
 pub(super) async fn reattach(
@@ -78,9 +76,7 @@ async fn list(client: &Client) -> Result<Vec<Volume>, Failure> {
 /// Compares the volumes before and after a restart. Fails with the cause unless `to` has the files of `source`.
 fn outcome(source: &Volume, to: &str, before: &[Volume], now: &[Volume]) -> Result<String, String> {
     let is_own = |one: &&Volume| one.space_id == source.space_id && one.state == "present";
-    let is_unused = |one: &&Volume| one.cause.as_deref() == Some(UNUSED);
-    let used =
-        |name: &str| now.iter().filter(is_own).find(|one| one.name == name && !is_unused(one));
+    let used = |name: &str| now.iter().filter(is_own).find(|one| one.name == name && !one.unused);
     match used(to) {
         Some(target) if target.engine_id == source.engine_id => {}
         None => return Err(format!("the space no longer uses the volume {to}")),
@@ -89,7 +85,7 @@ fn outcome(source: &Volume, to: &str, before: &[Volume], now: &[Volume]) -> Resu
     }
     let replaced = before.iter().filter(is_own).find(|one| one.name == to);
     let has_them = |one: &&Volume| replaced.is_some_and(|old| old.engine_id == one.engine_id);
-    let aside = now.iter().filter(is_own).filter(is_unused).find(has_them);
+    let aside = now.iter().filter(is_own).filter(|one| one.unused).find(has_them);
     let aside = aside.map(|one| format!("; {} has the replaced files", one.name));
     Ok(format!("is reattached, and its space has restarted{}", aside.unwrap_or_default()))
 }
@@ -100,27 +96,27 @@ mod tests {
 
     use super::*;
 
-    fn volume(name: &str, engine_id: &str, cause: Option<&str>) -> Volume {
+    fn volume(name: &str, engine_id: &str, unused: bool) -> Volume {
         let fields = json!({
             "id": name, "name": name, "space": "dev", "space_id": "1", "path": "", "platform": "docker",
-            "state": "present", "engine_id": engine_id, "server": "alpha", "cause": cause,
+            "state": "present", "engine_id": engine_id, "server": "alpha", "unused": unused,
         });
         serde_json::from_value(fields).unwrap()
     }
 
     #[test]
     fn a_volume_is_reattached_only_if_the_target_has_its_files() {
-        let before = [volume("old", "a", Some(UNUSED)), volume("db", "b", None)];
+        let before = [volume("old", "a", true), volume("db", "b", false)];
         let check = |now: &[Volume]| outcome(&before[0], "db", &before, now);
-        let done = volume("db", "a", None);
-        let kept = check(&[done.clone(), volume("db-old-1", "b", Some(UNUSED))]).unwrap();
+        let done = volume("db", "a", false);
+        let kept = check(&[done.clone(), volume("db-old-1", "b", true)]).unwrap();
         assert!(kept.ends_with("; db-old-1 has the replaced files"), "{kept}");
         // An empty volume is being deleted.
-        assert!(check(&[done, volume("db-old-1", "b", None)]).unwrap().ends_with("has restarted"));
+        assert!(check(&[done, volume("db-old-1", "b", false)]).unwrap().ends_with("has restarted"));
 
-        let renamed = [before[0].clone(), volume("db", "b", Some(UNUSED)), volume("pg", "c", None)];
+        let renamed = [before[0].clone(), volume("db", "b", true), volume("pg", "c", false)];
         assert_eq!(check(&renamed).unwrap_err(), "the space no longer uses the volume db");
-        let declared = [volume("old", "a", None), before[1].clone()];
+        let declared = [volume("old", "a", false), before[1].clone()];
         assert_eq!(check(&declared).unwrap_err(), "the space uses it again");
         assert_eq!(check(&before).unwrap_err(), "db has other files");
     }

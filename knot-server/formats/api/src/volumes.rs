@@ -17,7 +17,7 @@ pub struct Volume {
     /// The name of its owner.
     #[serde(default)]
     pub owner: String,
-    /// Its path inside the space.
+    /// Its path inside the space. A running space has a path in `/.volumes` only if its container runs as root.
     pub path: String,
     /// The platform of the engine that stores it.
     pub platform: String,
@@ -37,6 +37,9 @@ pub struct Volume {
     /// Whether it holds only what can be fetched again. It is then neither backed up nor moved.
     #[serde(default)]
     pub cache: bool,
+    /// Whether it has files that no service uses.
+    #[serde(default)]
+    pub unused: bool,
     /// What is wrong with it, if anything.
     #[serde(default)]
     pub cause: Option<String>,

@@ -53,7 +53,7 @@ pub fn show_all(
         let shown = show(app, lookup, volume);
         let archived = archived(app, servers, volume, &shown);
         // Older servers declare the name again without clearing the marks.
-        let is_only_a_name = (volume.handed_over || is_aside(volume))
+        let is_only_a_name = volume.exchanged
             && volume.dropped
             && volume.path.is_empty()
             && shown.engine_id.is_empty();
@@ -62,12 +62,6 @@ pub fn show_all(
     let mut volumes: Vec<Volume> = rows.collect();
     volumes.sort_by(|a, b| (&a.space, &a.name, &a.id).cmp(&(&b.space, &b.name, &b.id)));
     volumes
-}
-
-/// Returns whether a home has created a volume for the replaced files of another one.
-fn is_aside(volume: &model::Volume) -> bool {
-    let number = volume.name.rsplit_once("-old-").map(|(_, number)| number.parse::<u32>());
-    matches!(number, Some(Ok(_))) && volume.reattach.is_some() && !volume.successor.is_empty()
 }
 
 /// Returns the server whose engine stores a volume, or should.
@@ -117,7 +111,8 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
     };
     let cause = cause
         .or_else(|| unreachable.then(|| "its server is unreachable from this server".to_owned()));
-    let cause = cause.or_else(|| is_unused(app, volume).then(|| "no service uses it".to_owned()));
+    let unused = is_unused(app, volume);
+    let cause = cause.or_else(|| unused.then(|| "no service uses it".to_owned()));
     let template = owner_space.and_then(|space| app.replica.get(space.template));
     let path = owner_space.zip(template).and_then(|(space, template)| {
         let implied = implied_volumes(app, space, &template).remove(&volume.name);
@@ -138,6 +133,7 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
         size: volume.size,
         keep: volume.keep,
         cache: volume.cache,
+        unused,
         cause: match (deleted.is_some(), cause) {
             (false, cause) => cause,
             (true, Some(cause)) => Some(format!("{SPACE_DELETED}; {cause}")),
@@ -170,6 +166,7 @@ fn archived(
             engine_id,
             server: server.name.clone(),
             keep: true,
+            unused: false,
             cause: Some(cause.to_owned()),
             ..shown.clone()
         }));

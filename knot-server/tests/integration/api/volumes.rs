@@ -197,7 +197,7 @@ async fn a_volume_whose_files_another_one_has_is_not_listed_as_removed() {
     let (_, id) = space_with_archived(&server, &anna, &[Uuid::from_u128(7)]).await;
     let edit = server.replica.edit(id, Author::Server(server.replica.me()), |edit| {
         edit.set(Volume::dropped, true);
-        edit.set(Volume::handed_over, true);
+        edit.set(Volume::exchanged, true);
         Ok(())
     });
     edit.await.unwrap();
@@ -216,7 +216,7 @@ async fn a_volume_whose_files_another_one_has_is_not_listed_as_removed() {
 async fn a_volume_for_replaced_files_is_listed_only_while_it_has_them() {
     let (server, anna, _) = server_with_users().await;
     let (space, _) = space_with_archived(&server, &anna, &[]).await;
-    for name in ["data-old-1", "former"] {
+    for (name, exchanged) in [("data-old-1", true), ("data-old-2", false)] {
         let id = Volume::id_of(space, name);
         let put = server.replica.put(id, Author::Server(server.replica.me()), move |edit| {
             edit.set(Volume::name, name.to_owned());
@@ -224,6 +224,7 @@ async fn a_volume_for_replaced_files_is_listed_only_while_it_has_them() {
             edit.set(Volume::dropped, true);
             edit.set(Volume::reattach, Some(Reattach::default()));
             edit.set(Volume::successor, "data".to_owned());
+            edit.set(Volume::exchanged, exchanged);
             Ok(())
         });
         put.await.unwrap();
@@ -231,7 +232,7 @@ async fn a_volume_for_replaced_files_is_listed_only_while_it_has_them() {
     }
     let list = anna.get("/volumes").await.ok();
     let names = list["volumes"].as_array().unwrap().iter().map(|one| one["name"].clone());
-    assert_eq!(Vec::from_iter(names), ["data", "former"]);
+    assert_eq!(Vec::from_iter(names), ["data", "data-old-2"]);
 }
 
 #[tokio::test]
@@ -382,7 +383,9 @@ async fn only_an_unused_volume_takes_the_place_of_one_in_use() {
     for name in ["old", "", "none"] {
         anna.post(&path, to(name)).await.problem("invalid_value");
     }
-    assert_eq!(anna.post(&path, to("web:data")).await.ok()["cause"], "no service uses it");
+    let shown = anna.post(&path, to("web:data")).await.ok();
+    assert_eq!(shown["cause"], "no service uses it");
+    assert_eq!(shown["unused"], true);
     assert_eq!(server.replica.get(old).unwrap().replaces, "data");
     assert_eq!(anna.delete("/volumes/web:old").await.status, StatusCode::NO_CONTENT);
     assert_eq!(server.replica.get(old).unwrap().replaces, "");

@@ -105,7 +105,7 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
             world.restart_space().await;
             world.assert_files(&[("work", content)]);
             assert_eq!(world.volume_status(unused, 0).engine_id, None);
-            assert!(is_handed_over(world, unused) && !is_handed_over(world, "other"));
+            assert!(is_exchanged(world, unused) && !is_exchanged(world, "other"));
             assert!(world.volume_status("other", 0).archived.is_empty());
         }
         assert!(world.notice().contains("dev:other-old-2 --to other"), "{}", world.notice());
@@ -115,8 +115,8 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
     });
 }
 
-fn is_handed_over(world: &World, name: &str) -> bool {
-    world.replica().get(Volume::id_of(world.space, name)).unwrap().handed_over
+fn is_exchanged(world: &World, name: &str) -> bool {
+    world.replica().get(Volume::id_of(world.space, name)).unwrap().exchanged
 }
 
 /// Leaves the space running, with the unused volume `other-old-1`. Its files were those of `other`.
@@ -136,10 +136,10 @@ async fn replace_files(world: &mut World) {
 fn the_name_of_a_reattached_volume_can_be_declared_again() {
     play(9, async |world| {
         replace_files(world).await;
-        assert!(is_handed_over(world, "data"));
+        assert!(is_exchanged(world, "data") && is_exchanged(world, "other-old-1"));
         world.declare(&[("other", "/data"), ("data", "/new")]).await;
         world.restart_space().await;
-        assert!(!is_handed_over(world, "data"));
+        assert!(!is_exchanged(world, "data"));
         world.assert_files(&[("work", "thesis")]);
     });
 }
@@ -152,7 +152,7 @@ fn a_volume_keeps_its_files_if_the_start_no_longer_uses_its_target() {
         world.oracle.lock().chosen(world.space.uuid(), Files::new());
         world.declare(&[("third", "/data")]).await;
         world.restart_space().await;
-        assert!(!is_handed_over(world, "other-old-1"));
+        assert!(world.volume_status("other-old-1", 0).engine_id.is_some());
         let notice = world.notice();
         assert!(notice.contains("dev:other-old-1 ") && !notice.contains("--to other"), "{notice}");
     });

@@ -17,7 +17,6 @@ from runs import Failure, Site, run, write
 
 SERVERS = ["alpha", "beta"]
 # The cause of an unused volume.
-UNUSED = "no service uses it"
 # A script that writes pairs of a path and a text until `--`, and then runs the rest of its arguments.
 WRITE_FILES = 'while [ "$1" != -- ]; do printf %s "$2" >"$1"; shift 2; done; shift; exec "$@"'
 
@@ -196,7 +195,7 @@ class KnotSide:
     def unused_rows(self) -> set[str]:
         """Returns the rows that the owner can read in the volumes that both the space and the list name as unused."""
         space, volumes = self.show(), json.loads(run(self.site.knot, "volume", "ls", "--json"))["volumes"]
-        unused = {one["name"] for one in volumes if one["space_id"] == space["id"] and one["cause"] == UNUSED}
+        unused = {one["name"] for one in volumes if one["space_id"] == space["id"] and one["unused"]}
         named = unused & set(re.findall(r"[\w-]+", json.dumps(space)))
         files = [f"/.volumes/{name}/rows" for name in named]
         return set(self.space("exec", "--", "sh", "-c", 'cat /dev/null "$@" || true', "sh", *files).split())

@@ -77,7 +77,7 @@ pub(crate) async fn reattach(
                 let engine = Uuid::new_v4();
                 edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
                 edit.set(Volume::dropped, true);
-                edit.set(Volume::handed_over, true);
+                edit.set(Volume::exchanged, true);
             }
             Ok(())
         });
@@ -145,6 +145,7 @@ async fn exchange(
             edit.set(Volume::server, Id::from_uuid(me.0));
             edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
             edit.set(Volume::dropped, true);
+            edit.set(Volume::exchanged, true);
             edit.set(Volume::successor, old.name.clone());
             edit.set_sparse(Volume::size, old.size);
             edit.set_sparse(Volume::keep, old.keep);

@@ -72,8 +72,8 @@ pub(crate) async fn declare(
             edit.set(Volume::dropped, false);
             edit.set_sparse(Volume::path, String::new());
         }
-        if edit.handed_over {
-            edit.set(Volume::handed_over, false);
+        if edit.exchanged && is_declared {
+            edit.set(Volume::exchanged, false);
         }
         if edit.discard.contains(&engine) {
             edit.remove(Volume::discard, &engine);
