@@ -146,7 +146,7 @@ async fn open_through(
 }
 
 /// Returns the volumes of a space that have got other files. Each emptying changes the result.
-fn exchanges(context: &Context, space: Id<Space>) -> Vec<(Id<Volume>, Reattach)> {
+pub(crate) fn exchanges(context: &Context, space: Id<Space>) -> Vec<(Id<Volume>, Reattach)> {
     let volumes = volumes_of(&context.replica, space).into_iter();
     volumes.filter_map(|volume| Some((volume.id(), volume.reattach?))).collect()
 }

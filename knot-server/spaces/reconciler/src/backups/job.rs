@@ -11,7 +11,8 @@ use knot_core::{
     clock::Timestamp,
     id::ServerId,
     model::{
-        BackupProgress, BackupReason, Placement, Snapshot, SnapshotGaps, Source, SpaceBackups,
+        BackupProgress, BackupReason, Placement, ServicePhase, Snapshot, SnapshotGaps, Source,
+        SpaceBackups, SpaceStatus,
     },
 };
 use knot_facts::{
@@ -22,7 +23,7 @@ use knot_facts::{
     },
     failure::Failure,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     archives, commands, edits, healing, left_behind,
@@ -38,6 +39,9 @@ use crate::{context::Context, files};
 const DEADLINE: Duration = Duration::from_secs(12 * 60 * 60);
 /// How often progress is published.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a backup waits for the restart of a service.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of a job, as far as no record has it.
 #[derive(Default)]
@@ -121,13 +125,19 @@ struct Backup<'a> {
 
 impl Backup<'_> {
     async fn run(&self) -> Result<Outcome, Failure> {
+        self.wait_for_services().await;
+        let exchanges = files::exchanges(self.context, self.facts.id);
         let (mut faults, volumes) = (Faults::default(), edits::volumes(self.context, self.facts));
         let draft = self.read_between_commands(&mut faults).await;
         if self.turn.refused().is_some() {
             return Ok(Outcome { is_deferred: true, ..Outcome::default() });
         }
         let is_interrupted = matches!(&draft, Ok(Some(stored)) if stored.draft.is_interrupted());
-        if ((is_interrupted || draft.is_err()) && self.is_overtaken()) || self.is_obsolete() {
+        // The job stays due, and its next attempt waits for the end of the emptying.
+        let was_emptied = files::exchanges(self.context, self.facts.id) != exchanges;
+        if ((is_interrupted || draft.is_err()) && (was_emptied || self.is_overtaken()))
+            || self.is_obsolete()
+        {
             return Ok(Outcome::default());
         }
         let (mut snapshot, cause) = match self.commit(draft, faults).await {
@@ -172,6 +182,20 @@ impl Backup<'_> {
         };
         room::record_attempt(self.context, self.facts, attempt).await?;
         Ok(Outcome { listings, added, ..Outcome::default() })
+    }
+
+    /// Waits while a service restarts. That may pause the space, and give it other volumes.
+    async fn wait_for_services(&self) {
+        let Context { replica, me, .. } = self.context;
+        let is_restarting = || {
+            let status: SpaceStatus = replica.record(self.facts.id, *me).unwrap_or_default();
+            let mut services = status.workspace.iter().flat_map(|all| all.service_states.values());
+            status.is_usable() && services.any(|one| one.phase == ServicePhase::Restarting)
+        };
+        let deadline = Instant::now() + RESTART_TIMEOUT;
+        while is_restarting() && Instant::now() < deadline {
+            sleep(RESTART_POLL_INTERVAL).await;
+        }
     }
 
     /// Publishes the progress, until the backup is obsolete.
