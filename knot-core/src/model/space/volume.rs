@@ -147,6 +147,9 @@ pub struct VolumeStatus {
     /// The ids on the engine that an emptying of the volume has used. The server removes those to which no document leads.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub spare: BTreeSet<String>,
+    /// The id on the engine that has stood in for the volume during its last emptying in place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub substitute: Option<String>,
     /// The cause, if creating, resizing or removing the volume failed.
     #[serde(default)]
     pub cause: Option<String>,

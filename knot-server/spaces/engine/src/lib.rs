@@ -117,7 +117,7 @@ pub trait Driver: Send + Sync {
 
     /// Pauses all programs of a space and of its services, until `thaw` is cancelled or [`MAX_PAUSE`] has passed.
     /// The next [list](Driver::list) resumes those that a killed server has left paused. Those that a user or an admin
-    /// has paused stay so.
+    /// has paused stay so. On an engine with [services](Driver::services), a further call prolongs a pause.
     ///
     /// # Errors
     /// The engine fails.

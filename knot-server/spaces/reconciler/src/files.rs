@@ -29,7 +29,7 @@ use uuid::Uuid;
 use self::storage::Location;
 pub(crate) use self::{
     storage::{Archived, Storage},
-    stream::{BUFFER, Items, Reader, Writer, buffered, receive, shorten, write_item},
+    stream::{BUFFER, Items, Reader, Sent, Writer, buffered, receive, shorten, write_item},
 };
 use crate::context::{
     Context,

@@ -160,8 +160,35 @@ fn podman_fills_an_emptied_volume_again() {
     empty_under_root(&scene);
 }
 
-/// Empties a volume that the image fills, twice, and gets the first files back.
-fn empty_under_root(scene: &Scene) {
+#[test]
+#[ignore = "slow"]
+fn the_home_completes_an_emptying_after_its_crash() {
+    let Some(mut scene) = Scene::new(Site::docker(1), DEVCONTAINER) else { return };
+    let (space, volume) = space_with_rows(&scene);
+    // Their deletion takes long enough for the kill.
+    scene.shell(&space, &format!("cd /.volumes/{volume}; seq 30000 | xargs touch"));
+    let restart = ["space", "restart", space.as_str(), "--service", "db", "--empty-volumes"];
+    let mut request = scene.command(&restart).spawn().unwrap();
+    eventually("the copy", || {
+        let volumes = scene.site.cluster.get(0, "/volumes").ok();
+        volumes.to_string().contains("-old-1").then_some(())
+    });
+    scene.site_mut().cluster.kill(0);
+    request.kill().ok();
+    request.wait().unwrap();
+    scene.site_mut().cluster.run(0);
+    eventually("the end of the restart", || {
+        (!states(&scene, &space).contains("restarting")).then_some(())
+    });
+
+    scene.knot(&format!("space restart {space} --service db"));
+    let read = format!("cd /.volumes/{volume}; echo new > row; ls; wget -qO- db:5432/row");
+    let files = eventually("the agent", || scene.try_shell(&space, &read).ok());
+    assert_eq!(files, "row\nseed\nstarts\nnew\n");
+}
+
+/// Returns a space that runs as root, and the name of a volume that the image of its service `db` fills.
+fn space_with_rows(scene: &Scene) -> (String, String) {
     let file = "services:
   app: {image: IMAGE, command: sleep 9999, volumes: ['..:/workspaces/app']}
   db:
@@ -180,7 +207,12 @@ volumes: {rows: {}}
     scene.commit(&with_compose(json!({"remoteUser": "root"})), &files);
     let space = scene.create_saved();
     let volume = scene.shell(&space, "ls /.volumes | grep rows");
-    let volume = volume.trim();
+    (space, volume.trim().to_owned())
+}
+
+/// Empties a volume that the image fills, twice, and gets the first files back.
+fn empty_under_root(scene: &Scene) {
+    let (space, volume) = space_with_rows(scene);
     let in_volume = |script: &str| scene.shell(&space, &format!("cd /.volumes/{volume}; {script}"));
     for round in ["first", "second"] {
         in_volume(&format!(

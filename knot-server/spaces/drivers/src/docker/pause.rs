@@ -182,8 +182,9 @@ impl Paused {
     async fn begin<T>(&self, container: &str, pause: impl Future<Output = T>) -> T {
         let enter = |used: &mut Use| (used.pauses, used.is_changing) = (used.pauses + 1, true);
         self.change_when(container, |used| !used.is_changing, enter).await;
-        let _ =
-            timeout(MAX_WAIT, self.change_when(container, |used| used.programs == 0, |_| ())).await;
+        // No program has started since an earlier caller has waited.
+        let is_due = |used: &Use| used.programs == 0 || used.pauses > 1;
+        let _ = timeout(MAX_WAIT, self.change_when(container, is_due, |_| ())).await;
         let result = pause.await;
         self.change(container, |used| used.is_changing = false);
         result

@@ -8,6 +8,7 @@ use knot_core::{
         Answer, Open, Refusal,
         files::{Item, Problem, Request, Scope, Sequence, Stamp, Written, write_stamps},
     },
+    model::Tree,
     net::liveness::PATIENCE,
     wire::{self, MAX_AGENT_FRAME, read_frame, write_data_frame, write_frame},
 };
@@ -135,6 +136,15 @@ impl<R: AsyncRead + Send + Unpin> Items for Reader<R> {
     }
 }
 
+/// The result of one round for one tree.
+#[derive(Default)]
+pub(crate) struct Sent {
+    /// The stamps of the files that are intact.
+    pub(crate) stamps: Vec<Stamp>,
+    /// The first file that could not be read.
+    pub(crate) unreadable: Option<String>,
+}
+
 /// Sends the items of one tree to a helper.
 pub(crate) struct Writer {
     to: BufWriter<SendStream>,
@@ -154,6 +164,43 @@ impl Writer {
             self.outcome().await?;
         }
         Ok(sent.map_err(Failure::from)?)
+    }
+
+    /// Sends the items of a tree, and shows their content to `count`. If this is the `last` round, a file that cannot be
+    /// read is a failure.
+    pub(crate) async fn pass_on(
+        &mut self,
+        tree: &Tree,
+        mut reader: impl Items,
+        last: bool,
+        count: impl Fn(&Item),
+    ) -> Result<Sent, AttemptError> {
+        let (mut sent, mut stamped) = (Sent::default(), None);
+        while let Some(item) = reader.next().await? {
+            match &item {
+                Item::Entry(entry) | Item::Unchanged(entry) => {
+                    if let Some(stamp) = entry.stamp() {
+                        sent.stamps.push(stamp);
+                        stamped = Some(entry.path.clone());
+                    }
+                }
+                Item::Problem(problem) => {
+                    let file = shorten(&format!("{tree}{problem}"));
+                    if last {
+                        return Err(AttemptError::Failed(format!(
+                            "cannot read {file}; make it readable or remove it"
+                        )));
+                    }
+                    sent.unreadable.get_or_insert(file);
+                    if stamped.as_ref() == Some(&problem.path) {
+                        sent.stamps.pop();
+                    }
+                }
+                _ => count(&item),
+            }
+            self.send(&item).await?;
+        }
+        Ok(sent)
     }
 
     /// Waits until all files are on disk. Returns the first ones whose metadata is not exact.

@@ -143,14 +143,6 @@ pub(crate) fn volume_displaced(space: &str, name: &str, choices: &[&str]) -> Spa
     notice
 }
 
-pub(crate) fn mount_abandoned(path: &str) -> SpaceNotice {
-    let message = format!(
-        "an emptying was interrupted, so {path} is no longer that volume, and loses what you write there: \
-         restart the space"
-    );
-    new(NoticeTopic::VolumeHidden, path, message)
-}
-
 pub(crate) fn volume_new(name: &str, service: &str, path: &str) -> SpaceNotice {
     let message = format!("the volume {name} was created for service {service} at {path}");
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)

@@ -22,18 +22,23 @@ use crate::{
 
 /// Maximum length of the part of a new name that comes from the old one.
 const MAX_STEM_LEN: usize = 52;
+/// The word in the name of a volume with replaced files.
+pub(in crate::files) const OLD: &str = "old";
+/// The word in the name of a volume with the files that an interrupted deletion has left.
+pub(in crate::files) const REST: &str = "rest";
 
 /// Gives a volume the files with the id `new` on the engine, and a dropped volume those with the id `old`. Tells the
-/// users, and returns the name of that volume.
+/// users, and returns the name of that volume, which has the `word`.
 pub(in crate::files) async fn replace(
     context: &Context,
     space: &Doc<Space>,
     target: &Doc<Volume>,
     old: Uuid,
     new: Uuid,
+    word: &str,
 ) -> Result<Option<String>, EditError> {
     let batch = Batch::new(Author::Server(context.me));
-    let aside = exchange(context, space, target, old, new, batch).await?;
+    let aside = exchange(context, space, target, old, new, word, batch).await?;
     if let Some(aside) = &aside {
         let notice = notices::volume_replaced(&space.name, aside, &target.name);
         record::warn(context, space.id(), notice).await?;
@@ -87,7 +92,7 @@ pub(crate) async fn reattach(
         };
         let engine = engine_id(source.id(), &source, Some(space));
         let replaced = engine_id(target.id(), &target, Some(space));
-        let aside = exchange(context, space, &target, replaced, engine, batch).await?;
+        let aside = exchange(context, space, &target, replaced, engine, OLD, batch).await?;
         release(context, source.id()).await?;
         if let Some(aside) = aside.filter(|_| !target.keep)
             && let Some(images) = driver.images()
@@ -127,12 +132,13 @@ async fn exchange(
     target: &Doc<Volume>,
     engine: Uuid,
     new: Uuid,
+    word: &str,
     mut batch: Batch,
 ) -> Result<Option<String>, EditError> {
     let (me, volumes_reset_at) = (context.me, space.volumes_reset_at);
     let mut aside = None;
     if has_files(context, space, target) {
-        let (name, old) = (free_name(context, space.id(), &target.name), target.clone());
+        let (name, old) = (free_name(context, space.id(), &target.name, word), target.clone());
         let id = Volume::id_of(space.id(), &name);
         // First, because only a record shows that a dropped volume has files.
         hold(context, id, engine).await?;
@@ -189,11 +195,11 @@ async fn hold(context: &Context, id: Id<Volume>, engine: Uuid) -> Result<(), Edi
 }
 
 /// Returns a name for the former files of a volume. No volume of the space has had it.
-fn free_name(context: &Context, space: Id<Space>, name: &str) -> String {
+fn free_name(context: &Context, space: Id<Space>, name: &str, word: &str) -> String {
     let is_taken = |name: &str| {
         let id = Volume::id_of(space, name);
         context.replica.get(id).is_some() || context.replica.tombstone(id).is_some()
     };
-    let mut names = (1..=u32::MAX).map(|number| format!("{name:.MAX_STEM_LEN$}-old-{number}"));
+    let mut names = (1..=u32::MAX).map(|number| format!("{name:.MAX_STEM_LEN$}-{word}-{number}"));
     names.find(|name| !is_taken(name)).unwrap_or_default()
 }

@@ -28,6 +28,15 @@ pub(in crate::files) async fn note<'a>(
     Ok(guard)
 }
 
+/// Records the id on the engine that is about to stand in for a volume.
+pub(in crate::files) async fn note_substitute(
+    context: &Context,
+    id: Id<Volume>,
+    engine: Uuid,
+) -> Result<(), EditError> {
+    change(context, id, |status| status.substitute = Some(engine.to_string())).await
+}
+
 /// Removes the spare volumes in this server's record of a volume. The next call repeats what fails.
 pub(super) async fn remove(
     context: &Context,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use knot_core::{
-    agent::files::{Item, Problem, Stamp},
+    agent::files::{Item, Problem},
     clock::Timestamp,
     id::Id,
     model::{Incoming, Placement, Space, Stage, Tree},
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     context::{Context, attempt::AttemptError},
-    files::{self, Files, Items, Storage, Writer, shorten},
+    files::{self, Files, Items, Sent, Storage, Writer, shorten},
     record::{self, FilesEvent},
 };
 
@@ -42,15 +42,6 @@ pub(super) struct Transfer<'a> {
     setback: Setback,
     /// The number of setbacks that arriving files have ended.
     resumptions: AtomicU32,
-}
-
-/// The result of one round for one tree.
-#[derive(Default)]
-pub(super) struct Sent {
-    /// The stamps of the files that are intact.
-    pub(super) stamps: Vec<Stamp>,
-    /// The first file that could not be read.
-    pub(super) unreadable: Option<String>,
 }
 
 impl<'a> Transfer<'a> {
@@ -95,40 +86,15 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Passes the items of a tree on. If this is the `last` round, a file that cannot be read is a failure.
+    /// Like [`Writer::pass_on`], and counts the progress.
     pub(super) async fn pass_on(
         &self,
         tree: &Tree,
-        mut reader: impl Items,
+        reader: impl Items,
         writer: &mut Writer,
         last: bool,
     ) -> Result<Sent, AttemptError> {
-        let (mut sent, mut stamped) = (Sent::default(), None);
-        while let Some(item) = reader.next().await? {
-            match &item {
-                Item::Entry(entry) | Item::Unchanged(entry) => {
-                    if let Some(stamp) = entry.stamp() {
-                        sent.stamps.push(stamp);
-                        stamped = Some(entry.path.clone());
-                    }
-                }
-                Item::Problem(problem) => {
-                    let file = shorten(&format!("{tree}{problem}"));
-                    if last {
-                        return Err(AttemptError::Failed(format!(
-                            "cannot read {file}; make it readable or remove it"
-                        )));
-                    }
-                    sent.unreadable.get_or_insert(file);
-                    if stamped.as_ref() == Some(&problem.path) {
-                        sent.stamps.pop();
-                    }
-                }
-                _ => self.count(&item),
-            }
-            writer.send(&item).await?;
-        }
-        Ok(sent)
+        writer.pass_on(tree, reader, last, |item: &Item| self.count(item)).await
     }
 
     /// Notes the files whose metadata could not be set.

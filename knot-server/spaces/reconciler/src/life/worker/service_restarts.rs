@@ -28,7 +28,8 @@ pub(super) struct ServiceWait {
 }
 
 impl Worker {
-    /// Carries out a request; without one, ends an interrupted restart. A stop of the space cancels both.
+    /// Carries out a request; without one, ends an interrupted restart. A stop of the space cancels a request, but
+    /// waits while an emptying has paused the space.
     pub(super) async fn restart_service(
         &mut self,
         space: &Doc<Space>,
@@ -45,17 +46,22 @@ impl Worker {
         self.service_waits.clear();
         self.check_services_soon();
         let restarter = Restarter { context: &context, driver, instance };
-        let Some(request) = request else { return restarter.give_up(name).await };
-        let worker = &*self;
+        let Some(request) = request else { return restarter.give_up(name).boxed().await };
+        let (worker, cancellation) = (&*self, tokio::sync::Mutex::new(()));
         let restart = async {
             let prepare =
                 |revision: Revision| worker.prepare_services(space, status.generation, revision);
-            let outcome = restarter.restart(space, status, name, request, prepare).await?;
+            let outcome =
+                restarter.restart(space, status, name, request, &cancellation, prepare).await?;
             worker.record_with_current_services(Some(running), outcome).await
+        };
+        let stopped = async {
+            worker.wait_while(|| worker.should_run(space)).await;
+            drop(cancellation.lock().await);
         };
         tokio::select! {
             result = restart.boxed() => result,
-            () = worker.wait_while(|| worker.should_run(space)) => Ok(()),
+            () = stopped => Ok(()),
         }
     }
 

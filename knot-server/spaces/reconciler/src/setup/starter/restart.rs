@@ -2,37 +2,40 @@
 //!
 //! The worker stops and starts the containers itself. A task then waits for each health check, and leaves the record to the worker.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+mod containers;
+mod volumes;
 
-use futures_util::FutureExt as _;
+use std::{collections::BTreeSet, sync::Arc};
+
 use knot_core::{
     agent::workspace::{MAX_PROBLEM_LEN, line},
     id::Id,
     model::{ServicePhase, ServiceRestart, Space, SpaceStatus, Volume, WorkspaceStatus},
     replica::{Doc, EditError},
 };
-use knot_engine::{Driver, Error, Instance, InstanceSpec, Mount, Progress, ServiceSpec, Services};
+use knot_engine::{Driver, Instance, InstanceSpec, Mount, Progress, Services};
 use knot_facts::{failure::Failure, resolved_template::ResolvedTemplate, volumes::engine_id};
+use tokio::sync::Mutex;
 
+use self::containers::describe_loss;
 use super::{
     Dependencies, Starter, Startup, State,
     kept::{self, Reached},
 };
 use crate::{
     context::{Context, given_secrets},
-    files::{Storage, emptying::Emptying, volumes::OTHER_VOLUMES},
-    record::{self, Event, notices},
+    files::emptying::Error,
+    record::{self, Event},
     setup::{
         Revision, Setup,
-        addresses::{NOWHERE, Place},
+        addresses::Place,
         directory::Directory,
         reporter::Reporter,
-        service_reports::{STEP, names_of, record_failure, reporter_of},
+        service_reports::{STEP, record_failure, reporter_of},
     },
 };
+
+const EMPTY_AGAIN: &str = "restart it with `--empty-volumes` again";
 
 /// The services of a running instance.
 #[derive(Clone, Copy)]
@@ -70,12 +73,14 @@ impl<'a> Restarter<'a> {
     /// pass a check is [`ServicePhase::Starting`].
     ///
     /// `prepare` fills in a revision of the template as a start would do now, and adds the instance that it describes.
+    /// The caller must lock `cancellation` before it cancels the restart.
     pub(crate) async fn restart<F>(
         self,
         space: &Doc<Space>,
         status: &SpaceStatus,
         name: &str,
         request: ServiceRestart,
+        cancellation: &Mutex<()>,
         prepare: impl FnOnce(Revision) -> F,
     ) -> Result<Box<WorkspaceStatus>, EditError>
     where
@@ -127,17 +132,29 @@ impl<'a> Restarter<'a> {
 
         let (progress, grace) = (reporter.progress(STEP), context.options.stop_grace);
         progress.line(format!("restarting {}", group.join(", ")));
-        if let Err(error) = engine.stop_named_services(self.instance, &group, grace).await {
+        let fail_all = |why: String, advice: Option<String>| {
             for one in &group {
-                record_failure(&reporter, one, &format!("could not be stopped: {error}"), None);
+                record_failure(&reporter, one, &why, advice.clone());
                 reporter.update_service(one, |own| own.phase = ServicePhase::Settled);
             }
-            return Ok(outcome());
+            outcome()
+        };
+        if let Err(error) = engine.stop_named_services(self.instance, &group, grace).await {
+            return Ok(fail_all(format!("could not be stopped: {error}"), None));
         }
-        let result = self.empty(space, engine, &startup, &emptied, (&reporter, name)).await;
-        if let Err(Failure(why)) = result {
-            self.warn_of_old_mounts(&startup).await?;
-            refuse(format!("emptying its volumes failed: {why}"));
+        match self.empty(engine, &startup, &emptied, (&reporter, name), cancellation).await {
+            Ok(()) => {}
+            Err(Error::Unchanged(Failure(why))) => {
+                refuse(format!("emptying its volumes failed: {why}"))
+            }
+            Err(Error::Partial(Failure(why))) => {
+                refuse(why.clone());
+                return Ok(fail_all(
+                    format!("was not started: {why}"),
+                    Some(EMPTY_AGAIN.to_owned()),
+                ));
+            }
+            Err(Error::Unrecorded(error)) => return Err(error),
         }
         let has_emptied =
             outcome().service_states.get(name).is_some_and(|own| !own.emptied.is_empty());
@@ -196,52 +213,6 @@ impl<'a> Restarter<'a> {
         }
     }
 
-    /// Empties the volumes of these mounts, and records each for a service at once: a stop or a crash may follow.
-    async fn empty(
-        self,
-        space: &Doc<Space>,
-        engine: &dyn Services,
-        startup: &Startup,
-        mounts: &[Mount],
-        (reporter, service): (&Reporter<'_>, &str),
-    ) -> Result<(), Failure> {
-        for name in BTreeSet::from_iter(mounts.iter().map(|mount| &mount.volume.name)) {
-            let Some(volume) = self.context.replica.get(Volume::id_of(space.id(), name)) else {
-                continue;
-            };
-            let storage = Storage::holding(self.context, space.id()).await?;
-            let emptying = Emptying { storage: &storage, volume: &volume };
-            let (aside, substituted) = if startup.mounted.contains_key(name) {
-                let images = startup.images_of(name);
-                let (aside, substituted) = emptying.substitute(engine, &images).boxed().await?;
-                (aside, Some(substituted))
-            } else {
-                (emptying.replace().await?, None)
-            };
-            let emptied = aside.map(|aside| (name.clone(), aside));
-            reporter.update_service(service, |own| own.emptied.extend(emptied));
-            reporter.publish().await;
-            if let Some(substituted) = substituted {
-                substituted.finish().boxed().await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Names each mount of the space's container whose emptying has ended while the volume had a substitute.
-    async fn warn_of_old_mounts(self, startup: &Startup) -> Result<(), EditError> {
-        let (replica, id) = (&self.context.replica, Id::from_uuid(self.instance.labels.space));
-        let Some(space) = replica.get::<Space>(id) else { return Ok(()) };
-        for (name, mounted) in &startup.mounted {
-            let volume = replica.get(Volume::id_of(id, name));
-            if volume.is_some_and(|one| engine_id(one.id(), &one, Some(&space)) != *mounted) {
-                let notice = notices::mount_abandoned(&format!("{OTHER_VOLUMES}/{name}"));
-                record::warn(self.context, id, notice).await?;
-            }
-        }
-        Ok(())
-    }
-
     /// Waits for a restarted service as a start of the space does. Returns a record with the outcome for that service.
     pub(crate) async fn settle(self, name: &str) -> WorkspaceStatus {
         let reporter = self.reporter();
@@ -261,14 +232,18 @@ impl<'a> Restarter<'a> {
         *reporter.status().unwrap_or_default()
     }
 
-    /// Records a restart that the end of the server's process has cut short. It does not continue unasked.
+    /// Records a restart that the end of the server's process has cut short. Only a deletion of files continues unasked.
     pub(crate) async fn give_up(self, name: &str) -> Result<(), EditError> {
+        let (why, advice) = match self.resume_emptying(name).await {
+            Ok(()) => (String::new(), None),
+            Err(Error::Unchanged(Failure(why)) | Error::Partial(Failure(why))) => {
+                (format!(": {why}"), Some(EMPTY_AGAIN.to_owned()))
+            }
+            Err(Error::Unrecorded(error)) => return Err(error),
+        };
         let reporter = self.reporter();
         reporter.update_service(name, |own| own.phase = ServicePhase::Settled);
-        if let Some((_, startup, _)) = self.load() {
-            self.warn_of_old_mounts(&startup).await?;
-        }
-        record_failure(&reporter, name, "was interrupted in its restart", None);
+        record_failure(&reporter, name, &format!("was interrupted in its restart{why}"), advice);
         let space = Id::from_uuid(self.instance.labels.space);
         record::write(self.context, space, Event::SetUp(reporter.status())).await
     }
@@ -299,16 +274,6 @@ impl Startup {
         if is_awaited { ServicePhase::Starting } else { ServicePhase::Settled }
     }
 
-    /// Returns the image of each service that has a volume, and the mount point there.
-    fn images_of(&self, volume: &str) -> Vec<(&str, &str)> {
-        let mut all = Vec::new();
-        for (spec, _) in &self.services {
-            let mounts = self.volumes_of(spec).filter(|mount| mount.volume.name == volume);
-            all.extend(mounts.map(|mount| (spec.container.image.as_str(), mount.path.as_str())));
-        }
-        all
-    }
-
     /// Returns a service, those that have the volumes to empty, and those that would lose their network with any of
     /// them. They are in the order of their starts.
     fn group_of(&self, service: &str, emptied: &[Mount]) -> Vec<String> {
@@ -327,110 +292,9 @@ impl Startup {
     }
 }
 
-impl Starter<'_> {
-    /// Returns the ids of the containers of a group by name, without those of systems. Asks the engine only about
-    /// services that have failed or finished.
-    async fn containers(&self, group: &[String]) -> BTreeMap<String, String> {
-        let mut found = BTreeMap::new();
-        for (spec, _) in &self.startup.services {
-            if !group.contains(&spec.name) || spec.container.system.is_some() {
-                continue;
-            }
-            let id = match (self.states.get(&spec.name), self.engine.log_reader()) {
-                (Some(State::Started(one) | State::Healthy(one)), _) => Some(one.id.clone()),
-                (_, Some(reader)) => {
-                    reader.containers(self.instance).await.unwrap_or_default().remove(&spec.name)
-                }
-                (_, None) => None,
-            };
-            found.extend(id.map(|id| (spec.name.clone(), id)));
-        }
-        found
-    }
-
-    /// Starts services that have been stopped, and tells the agent.
-    async fn start_again(&mut self, group: &[String]) -> Result<(), Error> {
-        let (startup, mut gone) = (self.startup, Vec::new());
-        self.directory.neighbours.retain(|(one, _)| {
-            let is_gone = group.contains(&one.name);
-            if is_gone {
-                gone.extend_from_slice(&one.names);
-            }
-            !is_gone
-        });
-        self.directory.note(&gone, NOWHERE);
-        // They must not get the addresses of other services that have ended since the start.
-        for ended in self.engine.ended_services(self.instance).await.unwrap_or_default() {
-            self.directory.release(&ended.name).await;
-        }
-        for (spec, _) in &startup.services {
-            if !group.contains(&spec.name) {
-                continue;
-            }
-            if let Err(error) = self.restore_names(spec).await {
-                self.fail(&spec.name, &format!("did not get its host names: {error}"), None).await;
-            } else {
-                self.start(vec![spec]).await;
-            }
-            let phase = startup.phase_of(&spec.name, self.states.get(&spec.name));
-            self.reporter.update_service(&spec.name, |own| own.phase = phase);
-        }
-        // A run that has ended at once got no address, and the agent may not know the run before it.
-        let ended = self.directory.withdrawn(&gone);
-        if !ended.is_empty() {
-            // An engine that fails here also fails the announcement.
-            self.engine.set_hosts(self.instance, &ended, NOWHERE).await.ok();
-        }
-        let ports = self.ports();
-        self.directory.announce(&ports).await
-    }
-
-    /// Gives a service without an address of its own its names again. A failure has withdrawn them.
-    async fn restore_names(&mut self, spec: &ServiceSpec) -> Result<(), Error> {
-        let (engine, instance, startup) = (self.engine, self.instance, self.startup);
-        let names = names_of(self.reporter, &spec.name);
-        match startup.addresses.places.get(&spec.name) {
-            None | Some(Place::Shared) => {
-                engine.share_hosts(instance, &names).await?;
-                if !startup.addresses.of_space.is_empty() {
-                    engine.name_instance(instance, &startup.addresses.of_space).await?;
-                }
-                self.directory.hosts.retain(|name, _| !names.contains(name));
-                let first = startup.hosts.iter().filter(|(name, _)| names.contains(*name));
-                self.directory.hosts.extend(first.map(|(name, address)| (name.clone(), *address)));
-            }
-            Some(Place::Beside(owner)) => {
-                let found = self.directory.neighbours.iter().find(|(one, _)| one.name == *owner);
-                let address = found.map(|(one, _)| one.address);
-                if let Some(address) = address {
-                    engine.set_hosts(instance, &names, address).await?;
-                    self.directory.note(&names, address);
-                }
-            }
-            Some(Place::Own(_) | Place::Refused(_)) => {}
-        }
-        Ok(())
-    }
-}
-
-/// Names the services that no longer have the containers from `before` a restart, if there are any.
-fn describe_loss(
-    before: &BTreeMap<String, String>,
-    after: &BTreeMap<String, String>,
-) -> Option<String> {
-    let replaced = before.iter().filter(|(name, id)| after.get(*name) != Some(*id));
-    let names = Vec::from_iter(replaced.map(|(name, _)| name.as_str())).join(", ");
-    (!names.is_empty()).then(|| {
-        format!(
-            "files outside volumes are gone in {names}: the restart needed a new container, as other secrets, \
-             images or volumes do; to keep such files, use a volume or `persist: all`"
-        )
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use knot_engine::{Service, VolumeSpec};
+    use knot_engine::{Service, ServiceSpec, VolumeSpec};
 
     use super::*;
 
@@ -486,18 +350,6 @@ mod tests {
             assert_eq!(startup.phase_of(name, Some(&state)), expected, "{name}");
         }
         assert_eq!(startup.phase_of("dump", Some(&State::Failed)), Settled);
-    }
-
-    #[test]
-    fn a_loss_names_each_service_whose_container_is_replaced_or_gone() {
-        let ids = |all: &[(&str, &str)]| {
-            BTreeMap::from_iter(all.iter().map(|&(name, id)| (name.to_owned(), id.to_owned())))
-        };
-        let before = ids(&[("db", "1"), ("dump", "2"), ("tunnel", "3")]);
-        assert_eq!(describe_loss(&before, &before), None);
-        assert_eq!(describe_loss(&ids(&[]), &before), None);
-        let loss = describe_loss(&before, &ids(&[("db", "1"), ("dump", "4")])).unwrap();
-        assert!(loss.contains(" in dump, tunnel: "), "{loss}");
     }
 
     #[test]

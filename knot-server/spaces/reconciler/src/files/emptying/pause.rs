@@ -1,0 +1,84 @@
+//! Keeps a space paused for longer than a driver does. The work that needs the pause never outlasts it.
+
+use std::time::Duration;
+
+use knot_engine::{Error, MAX_PAUSE};
+use knot_facts::failure::Failure;
+use tokio::time::{sleep, timeout};
+
+/// The time between two renewals, and the time for each. The last third of a pause is for ending the work.
+const RENEWAL: Duration = Duration::from_secs(MAX_PAUSE.as_secs() / 3);
+/// Maximum number of renewals: about ten minutes.
+const MAX_RENEWALS: u32 = 30;
+
+/// Calls `pause`, and again and again until `work` ends. If the pause cannot last, this drops the work before its end.
+pub(super) async fn while_paused<T, F: Future<Output = Result<(), Error>>>(
+    pause: impl Fn() -> F,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    pause().await?;
+    tokio::select! {
+        result = work => result,
+        why = renew(pause) => Err(Failure(format!("the space cannot stay paused: {why}"))),
+    }
+}
+
+/// Returns why there is no further renewal.
+async fn renew<F: Future<Output = Result<(), Error>>>(pause: impl Fn() -> F) -> String {
+    for _ in 0..MAX_RENEWALS {
+        sleep(RENEWAL).await;
+        match timeout(RENEWAL, pause()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => return error.to_string(),
+            Err(_) => return "the engine does not respond".to_owned(),
+        }
+    }
+    "the files take too long".to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use knot_engine::Platform;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    /// Returns whether work of this length succeeds, if each renewal takes `delay` and the engine `is_up`.
+    async fn succeeds(length: Duration, delay: Duration, is_up: bool) -> bool {
+        let end = &Cell::new(None::<Instant>);
+        let pause = move || async move {
+            if let Some(end) = end.get() {
+                sleep(delay).await;
+                assert!(Instant::now() < end, "the pause has had a gap");
+                if !is_up {
+                    return Err(Error::Unreachable {
+                        platform: Platform::Docker,
+                        cause: String::new(),
+                    });
+                }
+            }
+            end.set(Some(Instant::now() + MAX_PAUSE));
+            Ok(())
+        };
+        let work = async {
+            assert!(end.get().is_some(), "the work has begun before the pause");
+            sleep(length).await;
+            Ok(())
+        };
+        let result = while_paused(pause, work).await;
+        assert!(Instant::now() < end.get().unwrap(), "the work has outlasted the pause");
+        result.is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_never_outlasts_its_pause() {
+        let (long, second) = (MAX_PAUSE * 5, Duration::from_secs(1));
+        assert!(succeeds(long, second, true).await);
+        assert!(succeeds(second, second, false).await);
+        assert!(!succeeds(long, second, false).await);
+        assert!(!succeeds(long, long, true).await);
+        assert!(!succeeds(long * 10, second, true).await);
+    }
+}
