@@ -1,6 +1,10 @@
 //! Programs that ask a name server find the services of a Compose file, on each engine and network. nginx judges.
 
-use knot_test_support::{images::{Layer, private}, registry::PASSWORD, wait::eventually};
+use knot_test_support::{
+    images::{Layer, private},
+    registry::PASSWORD,
+    wait::eventually,
+};
 use serde_json::json;
 
 use super::{
