@@ -12,10 +12,20 @@ const CARRIER = "KNOT_EDITOR_PAGE";
 const BUNDLE = "/out/vs/code/browser/workbench/workbench.js";
 const BUNDLE_TAG = new RegExp(`<script type="module" src="([^"]*${BUNDLE})"></script>`);
 /** Browsers keep the bundle for a year, so each version of the patch needs its own address. */
-const PATCH_QUERY = "?knot=1";
-/** The end of the options that code-server passes to VS Code. */
-const LAST_OPTION = "remoteAuthority:location.host";
-const UNKNOWN_RELEASE = "knot cannot adapt this release of code-server, so its windows do not follow to another server";
+const PATCH_QUERY = "?knot=2";
+/** Texts in the bundle, and their replacements. Each must work without the others. */
+const PATCHES = [
+  // This ends the options that code-server passes to VS Code.
+  ["remoteAuthority:location.host", "remoteAuthority:location.host,...globalThis.knotOptions"],
+  // The next window attaches only to the terminals that VS Code has listed in the space, and `_saveState` sends that list
+  // after 500 ms without a change. So list a new shell at once. While a window still attaches, its list is incomplete.
+  ["_saveState(){if(this._isShuttingDown", "_saveState(){this.knotSave()}knotSave(){if(this._isShuttingDown"],
+  [
+    "onAnyInstanceProcessIdReady(()=>this._saveState())",
+    "onAnyInstanceProcessIdReady(one=>{this._saveState();one.shellLaunchConfig.attachPersistentProcess||this.knotSave?.()})",
+  ],
+];
+const UNKNOWN_RELEASE = "knot cannot adapt this release of code-server, so its windows may not follow to another server";
 const SCRIPTS = new Map(
   fs.readdirSync(__dirname).filter((name) => name.endsWith(".js")).map((name) => [`/_knot/page/${name}`, path.join(__dirname, name)]),
 );
@@ -48,13 +58,14 @@ async function* script(file) {
 
 async function* bundle(root) {
   const bytes = await fs.promises.readFile(path.join(root, "lib/vscode", BUNDLE));
-  const at = bytes.lastIndexOf(LAST_OPTION);
-  if (at < 0) {
-    console.error(UNKNOWN_RELEASE);
-    return yield bytes;
+  const found = PATCHES.map(([text, code]) => ({ at: bytes.lastIndexOf(text), text, code })).filter(({ at }) => at >= 0);
+  if (found.length < PATCHES.length) console.error(UNKNOWN_RELEASE);
+  let sent = 0;
+  for (const { at, text, code } of found.sort((a, b) => a.at - b.at)) {
+    yield* [bytes.subarray(sent, at), Buffer.from(code)];
+    sent = at + text.length;
   }
-  const end = at + LAST_OPTION.length;
-  yield* [bytes.subarray(0, end), Buffer.from(",...globalThis.knotOptions"), bytes.subarray(end)];
+  yield bytes.subarray(sent);
 }
 
 /** Changes the page while code-server sends it. */

@@ -26,6 +26,8 @@ const BREAK_CONNECTIONS: &str = r"{
     };
     true
 }";
+/// The text that the terminal shows. It is in the page only if the terminal does not use the GPU.
+const TERMINAL_TEXT: &str = "document.querySelector('.xterm-rows')?.innerText";
 /// Installs the server of desktop VS Code as its extension for SSH does. code-server contains that server.
 const INSTALL_DESKTOP_SERVER: &str = r#"root=$(echo /.knot-editor/?/code-server) top=~/.vscode-server
     server=$top/cli/servers/Stable-1/server; mkdir -p $server.staging/bin; cd $server.staging; ln -s $root/lib/node .
@@ -87,7 +89,13 @@ async fn edit(browser: &mut Browser, text: &str) {
     press(browser, "s", "KeyS", b'S').await;
 }
 
-async fn run_in_terminal(browser: &mut Browser, line: &str) {
+async fn see_in_terminal(browser: &mut Browser, text: &str) {
+    browser.until(&format!("{TERMINAL_TEXT}?.includes('{text}')")).await;
+}
+
+/// Types a line once the terminal shows a text. VS Code drops input while it restores a terminal's output.
+async fn run_in_terminal(browser: &mut Browser, shown: &str, line: &str) {
+    see_in_terminal(browser, shown).await;
     let input = "document.querySelector('.xterm-helper-textarea')";
     browser
         .until(&format!("{input} && ({input}.focus(), document.activeElement === {input})"))
@@ -106,7 +114,7 @@ async fn see_on_port(browser: &mut Browser, page: &str, text: &str) {
 fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_another_server() {
     let Some(mut scene) = with_editor(2, DEVCONTAINER) else { return };
     let image = scene.registry.push_image("glibc", &[Layer::Base, Layer::Glibc], json!({}));
-    let settings = json!({"greeter.word": "hello", "workbench.startupEditor": "none", "chat.disableAIFeatures": true});
+    let settings = json!({"greeter.word": "hello", "workbench.startupEditor": "none", "chat.disableAIFeatures": true, "terminal.integrated.gpuAcceleration": "off"});
     let vscode = json!({"extensions": [EXTENSION, "tests.missing"], "settings": settings});
     scene.commit(
         &json!({"image": image, "remoteUser": "dev", "customizations": {"vscode": vscode}}),
@@ -137,7 +145,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
         browser.until("document.getElementById('knot.space.page')").await;
         press(&mut browser, "`", "Backquote", 192).await;
         let line = "kept=yes; echo $GITHUB_TOKEN$PASSWORD$DEBUG $NODE_OPTIONS >~/seen; code index.html && httpd -p 8000 && touch ~/started";
-        run_in_terminal(&mut browser, line).await;
+        run_in_terminal(&mut browser, "$", line).await;
     });
     eventually("the server", || {
         scene.try_shell(&space, "test -e ~/started; grep first index.html").ok()
@@ -157,8 +165,11 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
         browser.write("second").await;
         browser.until(&format!("location.port === '{}'", cluster.http(0).port())).await;
         see_in_file(&mut browser, "second").await;
-        run_in_terminal(&mut browser, "echo $kept >~/kept").await;
-        eventually("the same shell", || scene.try_shell(&space, "grep yes ~/kept").ok());
+        run_in_terminal(&mut browser, "kept=yes", "echo $kept >~/kept; echo sum=$((20 + 22))").await;
+        see_in_terminal(&mut browser, "sum=42").await;
+        let kept = eventually("~/kept", || scene.try_shell(&space, "cat ~/kept").ok());
+        let shown = browser.value(TERMINAL_TEXT).await;
+        assert_eq!(kept, "yes\n", "~/kept is from another shell; the terminal shows {shown}");
         browser.value(BREAK_CONNECTIONS).await;
         edit(&mut browser, "third").await;
         eventually("the extension and the edits", || scene.try_shell(&space, "grep hello ~/greeting; grep second index.html | grep third").ok());
