@@ -13,17 +13,19 @@ const BUNDLE = "/out/vs/code/browser/workbench/workbench.js";
 const BUNDLE_TAG = new RegExp(`<script type="module" src="([^"]*${BUNDLE})"></script>`);
 /** Browsers keep the bundle for a year, so each version of the patch needs its own address. */
 const PATCH_QUERY = "?knot=2";
+const IS_ATTACHING = "one=>one.shellLaunchConfig.attachPersistentProcess&&!one.persistentProcessId";
 /** Texts in the bundle, and their replacements. Each must work without the others. */
 const PATCHES = [
   // This ends the options that code-server passes to VS Code.
   ["remoteAuthority:location.host", "remoteAuthority:location.host,...globalThis.knotOptions"],
-  // The next window attaches only to the terminals that VS Code has listed in the space, and `_saveState` sends that list
-  // after 500 ms without a change. So list a new shell at once. While a window still attaches, its list is incomplete.
-  ["_saveState(){if(this._isShuttingDown", "_saveState(){this.knotSave()}knotSave(){if(this._isShuttingDown"],
+  // The next window attaches only to the terminals in the list that `_saveState` has last sent to the space. That list
+  // omits the terminals to which this window is still attaching, so send none until they are attached.
   [
-    "onAnyInstanceProcessIdReady(()=>this._saveState())",
-    "onAnyInstanceProcessIdReady(one=>{this._saveState();one.shellLaunchConfig.attachPersistentProcess||this.knotSave?.()})",
+    "_saveState(){if(this._isShuttingDown",
+    `_saveState(){this.knotSave()}knotSave(){if(this._terminalGroupService.instances.some(${IS_ATTACHING})||this._isShuttingDown`,
   ],
+  // `_saveState` waits for 500 ms without a change, and the connection may fail sooner. So list a new shell at once.
+  ["onAnyInstanceProcessIdReady(()=>this._saveState())", "onAnyInstanceProcessIdReady(()=>{this._saveState();this.knotSave?.()})"],
 ];
 const UNKNOWN_RELEASE = "knot cannot adapt this release of code-server, so its windows may not follow to another server";
 const SCRIPTS = new Map(
