@@ -1,11 +1,16 @@
 //! Programs that ask a name server find the services of a Compose file, on each engine and network. nginx judges.
 
+use std::fs;
+
 use knot_test_support::{
+    daemon::Daemon,
+    files::path,
     images::{Layer, private},
     registry::PASSWORD,
     wait::eventually,
 };
 use serde_json::json;
+use tempfile::NamedTempFile;
 
 use super::{
     scene::{APP, COMPOSE, DEVCONTAINER, Scene},
@@ -41,19 +46,24 @@ server() { echo "server { listen $1; resolver $2; location ~ ^/(.*) { proxy_pass
 exec nginx -e stderr -c /tmp/nginx.conf
 "#;
 const ASK: &str = "for port in 8080 8081; do
-  for to in app:8000 test_db:8001 DB.internal:8001; do wget -qO- proxy:$port/$to; done
+  for to in app:8000 test_db:8001 DB.internal:8001; do wget -Y off -qO- proxy:$port/$to; done
 done
 nslookup -type=a test_db. | grep -c '^Name:'";
 
-fn play(scene: &Scene, has_addresses: bool) {
-    let mut image = scene.registry.push_image("nginx", &[Layer::Base, Layer::Nginx], json!({}));
-    if scene.site.platform == "podman" {
-        image = private(&image);
-        let registry = image.split_once('/').unwrap().0;
-        scene.add_secret("registry", registry, PASSWORD, &scene.forge.url(APP));
-    }
+fn push_image(scene: &Scene) -> String {
+    scene.registry.push_image("nginx", &[Layer::Base, Layer::Nginx], json!({}))
+}
+
+fn registry_of(image: &str) -> &str {
+    image.split_once('/').unwrap().0
+}
+
+/// Plays on a template with these lines.
+fn play(scene: &Scene, image: &str, lines: &str) {
+    scene.apply(&format!("{DEVCONTAINER}{lines}")).unwrap();
+    let has_addresses = !lines.contains("outgoing");
     let compose = [PROJECT, if has_addresses { ON_PORT_53 } else { "" }].concat();
-    let files = [(COMPOSE, &*compose.replace("IMAGE", &image)), ("proxy.sh", PROXY)];
+    let files = [(COMPOSE, &*compose.replace("IMAGE", image)), ("proxy.sh", PROXY)];
     scene.commit(&with_compose(json!({})), &files);
     let space = scene.create_saved();
     let ask = |script: &str| {
@@ -64,32 +74,40 @@ fn play(scene: &Scene, has_addresses: bool) {
         assert_eq!(ask(ASK), "app\ndb\ndb\napp\ndb\ndb\n1\n");
         scene.knot(&format!("space restart {space} --service {restarted}"));
     }
-    assert_eq!(ask("wget -qO- proxy:8081/app:8000"), "app\n");
+    assert_eq!(ask("wget -Y off -qO- proxy:8081/app:8000"), "app\n");
     if has_addresses {
-        assert_eq!(ask("wget -qO- proxy:8081/dns:53"), "dns\n");
+        assert_eq!(ask("wget -Y off -qO- proxy:8081/dns:53"), "dns\n");
     }
 }
 
 #[test]
 #[ignore = "slow"]
-fn behind_a_gate() {
-    let lines = format!("{DEVCONTAINER}outgoing: none\npersist: all\n");
-    let Some(scene) = Scene::new(Site::shared(), &lines) else { return };
-    play(&scene, false);
-}
-
-#[test]
-#[ignore = "slow"]
-fn in_systems_on_the_default_network() {
-    let Some(scene) = Scene::shared() else { return };
+fn in_systems_behind_a_gate_and_on_the_default_network() {
+    // `outgoing` cannot name a registry on `localhost`.
+    let hosts = NamedTempFile::new().unwrap();
+    fs::write(&hosts, "127.0.0.1 localhost registry.test\n").unwrap();
+    let site = Site::machines_with(1, "docker", |mut prefix| {
+        let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+        let enter =
+            ["unshare", "--mount", "--propagation=slave", "sh", "-c", script, path(hosts.path())];
+        prefix.extend(enter.map(str::to_owned));
+        Daemon::start(prefix)
+    });
+    let Some(scene) = Scene::new(site, "") else { return };
+    let image = push_image(&scene).replace("localhost", "registry.test");
+    let (url, registry) = (scene.forge.url(APP), registry_of(&image));
+    scene.site.cluster.allow(0, &format!("registry:{registry}"));
     scene.site.cluster.allow(0, "network:bridge");
-    scene.apply(&format!("{DEVCONTAINER}network: bridge\npersist: all\n")).unwrap();
-    play(&scene, true);
+    let forge = url.split('/').nth(2).unwrap();
+    play(&scene, &image, &format!("persist: all\noutgoing: ['{forge}', '{registry}']\n"));
+    play(&scene, &image, "persist: all\nnetwork: bridge\n");
 }
 
 #[test]
 #[ignore = "slow"]
 fn on_podman() {
-    let Some(scene) = Scene::new(Site::podman(), DEVCONTAINER) else { return };
-    play(&scene, true);
+    let Some(scene) = Scene::new(Site::podman(), "") else { return };
+    let image = private(&push_image(&scene));
+    scene.add_secret("registry", registry_of(&image), PASSWORD, &scene.forge.url(APP));
+    play(&scene, &image, "");
 }
