@@ -89,6 +89,7 @@ mod listeners;
 pub mod log_receiver;
 pub mod modes;
 pub mod monitor;
+#[doc(hidden)]
 pub mod name_server;
 mod neighbours;
 mod open_files;

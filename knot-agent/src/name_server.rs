@@ -24,6 +24,7 @@ use std::{
     time::Duration,
 };
 
+use knot_protocol::agent::workspace::{NAME_SERVER_VARIABLE, OWN_NAME_SERVER, RESOLV_CONF};
 use tokio::{
     net::{TcpListener, TcpStream, UdpSocket},
     time::timeout,
@@ -88,7 +89,7 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 
 /// Returns whether the home wants a name server in this service.
 pub(crate) fn is_wanted() -> bool {
-    env::var_os(knot_protocol::agent::workspace::NAME_SERVER_VARIABLE).is_some()
+    env::var_os(NAME_SERVER_VARIABLE).is_some()
 }
 
 /// Sends programs to the server only once `serve` has accepted its socket.
@@ -97,13 +98,20 @@ fn take_over(
     serve: impl FnOnce(net::UdpSocket, Vec<SocketAddr>) -> io::Result<()>,
 ) -> io::Result<()> {
     let taken = || {
-        let before = fs::read_to_string(resolv_conf::FILE)?;
+        let (before, bind) = (fs::read_to_string(RESOLV_CONF)?, || net::UdpSocket::bind((ADDRESS, PORT)));
         let servers = resolv_conf::servers(&before);
+        if before.starts_with(OWN_NAME_SERVER) {
+            // Either a server already runs, or the home has written the file for a container without a network.
+            return match bind() {
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => Ok(()),
+                bound => serve(bound?, Vec::new()),
+            };
+        }
         if servers.iter().any(|one| one.ip() == ADDRESS) {
             return Ok(());
         }
-        serve(net::UdpSocket::bind((ADDRESS, PORT))?, servers)?;
-        hosts::rewrite_mounted(resolv_conf::FILE, |text| resolv_conf::led(&text, keeps_others))
+        serve(bind()?, servers)?;
+        hosts::rewrite_mounted(RESOLV_CONF, |text| resolv_conf::led(&text, keeps_others))
     };
     taken().map_err(|error: io::Error| {
         io::Error::other(format!(

@@ -2,7 +2,8 @@
 //!
 //! At each start, an engine writes the `/etc/hosts` that the container was created with. In a later run, those addresses
 //! are out of date, and programs such as nginx read them only once. The service's user may be unable to change the
-//! file, so this process waits until the `attendant` has. Likewise, it waits for the `name_server` in each run.
+//! file, so this process waits until the `attendant` has. Only root can start the `name_server`, so other users wait for
+//! the attendant in each run that needs one.
 
 use std::{
     env,
@@ -21,13 +22,15 @@ use knot_protocol::agent::{
     workspace::{CANNOT_RUN, NAME_SERVER_VARIABLE, RESTARTED_PATH},
 };
 
+use rustix::process::geteuid;
+
 use crate::{
     hosts, name_server,
     program::{find_in, is_executable},
 };
 
-/// How long the home may take to start the attendant.
-const HOSTS_LIMIT: Duration = Duration::from_secs(10);
+/// How long the home may take to start the attendant. It first starts the other services that can begin at the same time.
+const HOSTS_LIMIT: Duration = Duration::from_secs(30);
 /// How often to check for that.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -39,8 +42,13 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     if has_run {
         io::stderr().write_all(START_LINE.as_bytes()).ok();
     }
+    let mut awaits_attendant = has_run;
+    match name_server::is_wanted() {
+        true if geteuid().is_root() => name_server::start_apart(),
+        is_wanted => awaits_attendant |= is_wanted,
+    }
     // The home takes a service that still runs after it has got its names for one that has started.
-    if (has_run || name_server::is_wanted()) && exists(&program) {
+    if awaits_attendant && exists(&program) {
         wait_for_address(&name.to_string_lossy());
     }
     let error = Command::new(&program).args(arguments).env_remove(NAME_SERVER_VARIABLE).exec();

@@ -11,6 +11,8 @@ use crate::hosts::{self, NOWHERE};
 
 /// How long programs may keep an answer, in seconds. A restart gives a service another address at any time.
 const TTL: u32 = 0;
+/// Under Podman, services also have names in this domain, and programs search it first.
+const PODMAN_DOMAIN: &str = ".dns.podman";
 
 /// Parses a query.
 pub(super) fn request(bytes: &[u8]) -> Option<Message> {
@@ -29,7 +31,9 @@ pub(super) fn known(request: &Message, hosts: &str) -> Option<Message> {
         vec![RData::PTR(PTR(Name::from_ascii(format!("{name}.")).ok()?))]
     } else {
         let asked = query.name.to_ascii();
-        let is_asked = |name: &str| name.eq_ignore_ascii_case(asked.trim_end_matches('.'));
+        let asked = asked.trim_end_matches('.');
+        let asked = asked.strip_suffix(PODMAN_DOMAIN).unwrap_or(asked);
+        let is_asked = |name: &str| name.eq_ignore_ascii_case(asked);
         let found = hosts::entries(hosts).filter(|(_, name)| is_asked(name));
         let addresses: Vec<IpAddr> = found.map(|(address, _)| address).collect();
         if *addresses.first()? == NOWHERE {

@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::{ADDRESS, PORT};
+use knot_protocol::agent::workspace::OWN_NAME_SERVER;
 
-pub(super) const FILE: &str = "/etc/resolv.conf";
+use super::PORT;
+
 /// Maximum number of name servers, as in C libraries.
 const MAX_SERVERS: usize = 3;
 
@@ -13,9 +14,9 @@ pub(super) fn servers(text: &str) -> Vec<SocketAddr> {
     addresses.take(MAX_SERVERS).map(|address| SocketAddr::new(address, PORT)).collect()
 }
 
-/// Returns a file that leads programs to [`ADDRESS`]. It should be the only server, because nginx asks all in turn.
+/// Returns a file that leads programs to this name server. It should be the only one, because nginx asks all in turn.
 pub(super) fn led(text: &str, keeps_others: bool) -> String {
-    let mut after = format!("nameserver {ADDRESS}\n");
+    let mut after = OWN_NAME_SERVER.to_owned();
     for line in text.lines() {
         match server_in(line).filter(|_| !keeps_others) {
             Some(server) => after.extend(["# It forwards to ", server, "\n"]),

@@ -52,6 +52,7 @@ fn the_hosts_decide_each_question_about_their_names() {
         ("db.", RecordType::A, Some("10.0.0.2")),
         ("test_db.", RecordType::A, Some("10.0.0.2")),
         ("DB.", RecordType::A, Some("10.0.0.2")),
+        ("db.dns.podman.", RecordType::A, Some("10.0.0.2")),
         ("db.", RecordType::AAAA, Some("")),
         ("db.", RecordType::MX, Some("")),
         ("localhost.", RecordType::AAAA, Some("::1")),

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Writes an image layer with programs of this machine to stdout, as a tar archive.
 #
-#     layer.sh base|postgres|docker|glibc|redis|nginx|django|vite
+#     layer.sh base|postgres|docker|glibc|redis|nginx|django|vite...
 #
 # `base` has BusyBox, git and ssh, and the users `dev` (1500, also in the group `tools`) and `postgres`. The others
 # go on top of it. `django` and `vite` need the packages of knot-server/tests/integration/project/packages.sh.
@@ -100,5 +100,5 @@ vite() {
     cp --archive "$packages/node_modules" opt
 }
 
-"$1"
+for part; do "$part"; done
 tar --create --numeric-owner .

@@ -164,7 +164,7 @@ impl Registry {
             let archive = archive(&[("unique", &Uuid::new_v4().to_string())]);
             return self.upload(repository, LAYER, &archive);
         }
-        let upload = || self.upload(SHARED, LAYER, &build(layer));
+        let upload = || self.upload(SHARED, LAYER, &build(&[layer]));
         let descriptor = BUILT.lock().entry(layer).or_insert_with(upload).clone();
         let digest = descriptor["digest"].as_str().unwrap();
         let url = self.url(&format!("{repository}/blobs/uploads/?mount={digest}&from={SHARED}"));
@@ -218,14 +218,19 @@ pub fn private(name: &str) -> String {
 
 /// Gives the engine at `host`, or this machine's, an image that has only [`Layer::Base`].
 pub fn import_base(host: Option<&str>, name: &str) {
-    let mut import = Command::new("docker");
-    import.envs(host.map(|host| ("DOCKER_HOST", host))).args(["import", "-", name]);
-    succeed(&mut import, &build(Layer::Base));
+    import(host, name, &[Layer::Base], &[]);
 }
 
-fn build(layer: Layer) -> Vec<u8> {
+/// Like [`import_base`], with the files of these layers, and with further options of `docker import`.
+pub fn import(host: Option<&str>, name: &str, layers: &[Layer], options: &[&str]) {
+    let mut import = Command::new("docker");
+    import.envs(host.map(|host| ("DOCKER_HOST", host))).arg("import").args(options).args(["-", name]);
+    succeed(&mut import, &build(layers));
+}
+
+fn build(layers: &[Layer]) -> Vec<u8> {
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/images/layer.sh"));
-    succeed(script.arg(format!("{layer:?}").to_lowercase()), &[])
+    succeed(script.args(layers.iter().map(|layer| format!("{layer:?}").to_lowercase())), &[])
 }
 
 fn curl(prefix: &[String]) -> Command {

@@ -18,7 +18,14 @@ pub const OTHER_VOLUMES: &str = "/.volumes";
 /// The argument with which the agent's program changes `/etc/hosts`. An address and its names follow.
 pub const SET_HOSTS: &str = "--set-hosts";
 /// The variable of a service in which the agent's program must be the name server.
+#[doc(hidden)]
 pub const NAME_SERVER_VARIABLE: &str = "KNOT_NAME_SERVER";
+/// The file in which programs find their name servers.
+#[doc(hidden)]
+pub const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// Its first lines, if that program is the name server.
+#[doc(hidden)]
+pub const OWN_NAME_SERVER: &str = "# knot answers for the services.\nnameserver 127.0.0.11\n";
 /// File that the home fills once the services that the container depends on are ready. The agent removes it.
 pub const DEPENDENCIES_PATH: &str = "/.knot-dependencies";
 /// The argument with which the agent's program begins each run of a service with a supervisor or its own address. A host

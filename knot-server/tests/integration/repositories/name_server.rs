@@ -1,16 +1,9 @@
 //! Programs that ask a name server find the services of a Compose file, on each engine and network. nginx judges.
 
-use std::fs;
+use std::sync::Arc;
 
-use knot_test_support::{
-    daemon::Daemon,
-    files::path,
-    images::{Layer, private},
-    registry::PASSWORD,
-    wait::eventually,
-};
+use knot_test_support::{images::{Layer, import}, wait::eventually};
 use serde_json::json;
-use tempfile::NamedTempFile;
 
 use super::{
     scene::{APP, COMPOSE, DEVCONTAINER, Scene},
@@ -18,18 +11,21 @@ use super::{
     site::Site,
 };
 
+/// `outgoing` cannot name a registry on `localhost`. Nothing asks this one.
+const REGISTRY: &str = "registry.test";
 const PROJECT: &str = "
+x-base: &base {image: IMAGE, pull_policy: never}
 services:
-  app: {image: IMAGE, command: sh -c 'echo app > /tmp/name; exec httpd -fp 8000 -h /tmp'}
+  app: {<<: *base, command: sh -c 'echo app > /tmp/name; exec httpd -fp 8000 -h /tmp'}
   test_db:
-    image: IMAGE
+    <<: *base
     command: sh -c 'echo db > /tmp/name; exec httpd -fp 8001 -h /tmp'
     networks: {default: {aliases: [db.internal]}}
-  proxy: {image: IMAGE, user: dev, command: sh /proxy.sh, volumes: ['../proxy.sh:/proxy.sh:ro']}
+  proxy: {<<: *base, user: USER, command: sh /proxy.sh, volumes: ['../proxy.sh:/proxy.sh:ro']}
 ";
 /// A service that needs the port of name servers.
 const ON_PORT_53: &str = "  dns:
-    image: IMAGE
+    <<: *base
     command: sh -c 'echo dns > /tmp/name; exec httpd -fp 53 -h /tmp'
     expose: [53/udp]
 ";
@@ -37,7 +33,7 @@ const ON_PORT_53: &str = "  dns:
 const PROXY: &str = r#"cd /tmp
 server() { echo "server { listen $1; resolver $2; location ~ ^/(.*) { proxy_pass http://\$1/name; } }"; }
 {
-    echo 'daemon off; pid /tmp/pid; events {} http { access_log off;'
+    echo 'user dev; daemon off; pid /tmp/pid; events {} http { access_log off;'
     for kind in client_body proxy fastcgi uwsgi scgi; do echo "${kind}_temp_path /tmp;"; done
     server 8080 127.0.0.11
     server 8081 "$(sed -n 's/^nameserver//p' /etc/resolv.conf)"
@@ -50,20 +46,22 @@ const ASK: &str = "for port in 8080 8081; do
 done
 nslookup -type=a test_db. | grep -c '^Name:'";
 
-fn push_image(scene: &Scene) -> String {
-    scene.registry.push_image("nginx", &[Layer::Base, Layer::Nginx], json!({}))
+/// Returns a scene whose template's image has nginx, and is on the engine.
+fn with_nginx(site: Option<Arc<Site>>) -> Option<Scene> {
+    let mut scene = Scene::new(site, "")?;
+    scene.template_image = format!("{REGISTRY}/{}:1", scene.name);
+    let options = ["--change", &format!("LABEL {}", scene.registry.label())];
+    import(scene.site.engine().as_deref(), &scene.template_image, &[Layer::Base, Layer::Nginx], &options);
+    scene.site.cluster.allow(0, &format!("registry:{REGISTRY}"));
+    Some(scene)
 }
 
-fn registry_of(image: &str) -> &str {
-    image.split_once('/').unwrap().0
-}
-
-/// Plays on a template with these lines.
-fn play(scene: &Scene, image: &str, lines: &str) {
-    scene.apply(&format!("{DEVCONTAINER}{lines}")).unwrap();
+/// Plays on a template with these lines. The proxy runs as `user`.
+fn play(scene: &Scene, lines: &str, user: &str) {
+    scene.apply(&format!("{DEVCONTAINER}pull: never\n{lines}")).unwrap();
     let has_addresses = !lines.contains("outgoing");
     let compose = [PROJECT, if has_addresses { ON_PORT_53 } else { "" }].concat();
-    let files = [(COMPOSE, &*compose.replace("IMAGE", image)), ("proxy.sh", PROXY)];
+    let files = [(COMPOSE, &*compose.replace("IMAGE", &scene.template_image).replace("USER", user)), ("proxy.sh", PROXY)];
     scene.commit(&with_compose(json!({})), &files);
     let space = scene.create_saved();
     let ask = |script: &str| {
@@ -80,34 +78,26 @@ fn play(scene: &Scene, image: &str, lines: &str) {
     }
 }
 
+/// Returns the lines of a template with a gate.
+fn with_gate(scene: &Scene) -> String {
+    let url = scene.forge.url(APP);
+    format!("persist: all\noutgoing: ['{}', {REGISTRY}]\n", url.split('/').nth(2).unwrap())
+}
+
 #[test]
 #[ignore = "slow"]
-fn in_systems_behind_a_gate_and_on_the_default_network() {
-    // `outgoing` cannot name a registry on `localhost`.
-    let hosts = NamedTempFile::new().unwrap();
-    fs::write(&hosts, "127.0.0.1 localhost registry.test\n").unwrap();
-    let site = Site::machines_with(1, "docker", |mut prefix| {
-        let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
-        let enter =
-            ["unshare", "--mount", "--propagation=slave", "sh", "-c", script, path(hosts.path())];
-        prefix.extend(enter.map(str::to_owned));
-        Daemon::start(prefix)
-    });
-    let Some(scene) = Scene::new(site, "") else { return };
-    let image = push_image(&scene).replace("localhost", "registry.test");
-    let (url, registry) = (scene.forge.url(APP), registry_of(&image));
-    scene.site.cluster.allow(0, &format!("registry:{registry}"));
+fn behind_a_gate_and_on_the_default_network() {
+    let Some(scene) = with_nginx(Site::machines(1, "docker")) else { return };
     scene.site.cluster.allow(0, "network:bridge");
-    let forge = url.split('/').nth(2).unwrap();
-    play(&scene, &image, &format!("persist: all\noutgoing: ['{forge}', '{registry}']\n"));
-    play(&scene, &image, "persist: all\nnetwork: bridge\n");
+    play(&scene, &with_gate(&scene), "dev");
+    play(&scene, "persist: all\nnetwork: bridge\n", "dev");
+    play(&scene, "network: bridge\n", "root");
 }
 
 #[test]
 #[ignore = "slow"]
 fn on_podman() {
-    let Some(scene) = Scene::new(Site::podman(), "") else { return };
-    let image = private(&push_image(&scene));
-    scene.add_secret("registry", registry_of(&image), PASSWORD, &scene.forge.url(APP));
-    play(&scene, &image, "");
+    let Some(scene) = with_nginx(Site::podman()) else { return };
+    play(&scene, "", "dev");
+    play(&scene, &with_gate(&scene), "dev");
 }

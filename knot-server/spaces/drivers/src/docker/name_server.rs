@@ -9,9 +9,10 @@
 use std::collections::BTreeSet;
 
 use bollard::models::EndpointSettings;
-use knot_engine::InstanceSpec;
+use knot_core::agent::workspace::{OWN_NAME_SERVER, RESOLV_CONF};
+use knot_engine::{InstanceSpec, Progress};
 
-use super::engine::Flavour;
+use super::engine::{Client, Entry, Flavour, failure::engine_message};
 
 /// Returns the aliases and links of a container in a network; `None` if it needs none, or cannot have any.
 pub(super) fn endpoint(
@@ -33,6 +34,18 @@ pub(super) fn endpoint(
         links: Some(names.iter().map(|name| format!("{}:{name}", alias(name))).collect()),
         ..EndpointSettings::default()
     })
+}
+
+/// Leads the programs of a container without a network to the agent's name server, before it starts. Podman gives such a
+/// container no file for that, and its services share none with it.
+pub(super) async fn lead_offline(client: &Client, id: &str, spec: &InstanceSpec, progress: &Progress) {
+    if client.flavour == Flavour::Podman
+        && spec.launch.serves_names
+        && let Err(failure) = client.unpack(id, "/", &[Entry::file(RESOLV_CONF, 0o644, OWN_NAME_SERVER.as_bytes())]).await
+    {
+        let cause = engine_message(&failure);
+        progress.line(format!("cannot write {RESOLV_CONF}: {cause}; programs may not find the services"));
+    }
 }
 
 /// Returns whether a container has the wanted aliases and links. Docker adds aliases of its own.

@@ -11,6 +11,7 @@ use super::{
     engine::{Client, EngineResult},
     image, images,
     labels::{SERVICE_CONTAINER, label},
+    name_server,
     reuse::Wanted,
     service_lists::of_space,
     services::dismiss_all,
@@ -27,15 +28,14 @@ impl Docker {
         spec.container.check()?;
         let failed = self.failed("prepare the service");
         let client = self.client().await.map_err(failed)?;
-        let in_use = async {
-            let details = client.inspect(&instance.id.0).await.ok().flatten();
-            details.as_ref().map(Source::of).filter(|source| *source != Source::Own)
-        };
-        let (existing, in_use, image) = tokio::join!(
+        let (existing, of_instance, image) = tokio::join!(
             self.dismiss_old_services(&client, instance),
-            in_use,
+            client.inspect(&instance.id.0),
             image::ensure(&client, &spec.container, progress),
         );
+        let of_instance = of_instance.ok().flatten();
+        let in_use = of_instance.as_ref().map(Source::of).filter(|source| *source != Source::Own);
+        let is_offline = of_instance.and_then(|one| one.host_config?.network_mode).is_some_and(|mode| mode == "none");
         let (existing, image) = (existing.map_err(failed)?, image?);
         let system = match &spec.container.system {
             Some(system) => {
@@ -71,6 +71,9 @@ impl Docker {
                 self.install_agent(&client, &id, &image.id, source).await.map_err(failed)?;
             }
             authorities::add(&client, &id, &spec.container, progress).await;
+            if is_offline {
+                Box::pin(name_server::lead_offline(&client, &id, &spec.container, progress)).await;
+            }
             binds.complete(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
             client.start(&id).await.map_err(self.failed("start the service"))
         };

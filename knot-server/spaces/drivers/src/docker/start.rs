@@ -19,6 +19,7 @@ use super::{
     find::{find, instance},
     firewall,
     image::{self, Image},
+    name_server,
     names::instance_name,
     network,
     ownership::Ownership,
@@ -309,6 +310,9 @@ impl Docker {
         check_rivals(&labels, present)?;
         completed?;
         authorities::add(client, id, spec, progress).await;
+        if spec.outgoing.is_some() {
+            Box::pin(name_server::lead_offline(client, id, spec, progress)).await;
+        }
         progress.line("the agent is in the container");
         let installed = match is_exposed(spec) {
             true => Box::pin(self.separate(client, id, has_own_rule)).await?,

@@ -41,7 +41,9 @@ impl Directory<'_> {
         let Self { engine, instance, addresses, .. } = *self;
         match addresses.places.get(&spec.name) {
             None | Some(Place::Shared) => {
-                let service = engine.start_service(instance, spec, progress).await?;
+                let mut spec = spec.clone();
+                spec.container.launch.serves_names = addresses.may_serve_names("");
+                let service = engine.start_service(instance, &spec, progress).await?;
                 self.attend_sharer(&spec.name, &service).await;
                 Ok((service, None))
             }
