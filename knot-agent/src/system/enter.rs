@@ -50,7 +50,6 @@ pub fn enter() -> ExitCode {
     let entered = match take_boot() {
         Some(Boot::Wait { status }) => Ok(ExitCode::from(status)),
         Some(Boot::Run { command, user, directory, environment }) => {
-            eprint!("{START_LINE}");
             run(&command, &user, &directory, &environment).map(|never| match never {})
         }
         _ => Err(io::Error::other("only knot can start this container: run `knot space start`")),
@@ -64,6 +63,10 @@ pub fn enter() -> ExitCode {
 fn take_boot() -> Option<Boot> {
     let json = fs::read(BOOT_PATH).ok()?;
     let mut boot = serde_json::from_slice::<Boot>(&json).ok();
+    // First, because the driver shows the log from the last such line on, as soon as the file is gone.
+    if matches!(boot, Some(Boot::Run { .. })) {
+        eprint!("{START_LINE}");
+    }
     // The attendant writes newer addresses as soon as the file is gone.
     if let Some(Boot::Run { environment, .. }) = &mut boot
         && let Some(Err(error)) = environment.remove(hosts::OF_BOOT).map(|all| hosts::add(&all))

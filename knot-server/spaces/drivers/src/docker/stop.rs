@@ -36,8 +36,11 @@ impl Docker {
         let is_system = details.name.as_deref().and_then(SystemName::parse).is_some();
         let mut mounts = details.mounts.iter().flatten();
         let has_gate = mounts.any(|mount| mount.destination.as_deref() == Some(gate::DIRECTORY));
-        let wants_log = bytes > 0 && !Self::has_stale_log(&client, id, &details).await;
-        let found = find::instance(id, details);
+        let found = find::instance(id, details.clone());
+        // The question would delay each stop of a running system.
+        let is_running = found.as_ref().is_some_and(|found| found.state == State::Running);
+        let wants_log =
+            bytes > 0 && (is_running || !Self::has_stale_log(&client, id, &details).await);
         // The container of a system outlasts its instances.
         if is_system
             && found

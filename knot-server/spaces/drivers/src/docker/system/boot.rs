@@ -8,7 +8,7 @@ use knot_core::agent::{
     system::{BOOT_PATH, Boot, ORIGIN_PATH, Origin},
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SETTINGS_PATH},
 };
-use knot_engine::{Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError, State};
+use knot_engine::{Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError};
 use tracing::warn;
 
 use super::{MAX_REMEMBERED, kept::Kept, provide::Opened};
@@ -16,7 +16,7 @@ use crate::docker::{
     Docker,
     agent::{AGENT_PATH, Source},
     container::Container,
-    engine::{Access, Client, EngineResult, Entry, Kind, state},
+    engine::{Access, Client, EngineResult, Entry, Kind},
     image::{self, Image},
     names::{Claim, SystemName},
     network,
@@ -160,7 +160,6 @@ impl Docker {
         details: &ContainerInspectResponse,
     ) -> bool {
         details.name.as_deref().and_then(SystemName::parse).is_some()
-            && details.state.clone().map(state) != Some(State::Running)
             && !matches!(client.kind(container, BOOT_PATH).await, Ok(Kind::Missing))
     }
 
