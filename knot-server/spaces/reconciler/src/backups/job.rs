@@ -9,10 +9,10 @@ use bytes::Bytes;
 use knot_backups::volumes::{Writer, gaps::has_all_trees};
 use knot_core::{
     clock::Timestamp,
-    id::ServerId,
+    id::{Id, ServerId},
     model::{
         BackupProgress, BackupReason, Placement, ServicePhase, Snapshot, SnapshotGaps, Source,
-        SpaceBackups, SpaceStatus,
+        Space, SpaceBackups, SpaceStatus,
     },
 };
 use knot_facts::{
@@ -23,7 +23,7 @@ use knot_facts::{
     },
     failure::Failure,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::{
     archives, commands, edits, healing, left_behind,
@@ -39,9 +39,6 @@ use crate::{context::Context, files};
 const DEADLINE: Duration = Duration::from_secs(12 * 60 * 60);
 /// How often progress is published.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a backup waits for the restart of a service.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of a job, as far as no record has it.
 #[derive(Default)]
@@ -105,6 +102,13 @@ pub(super) async fn run(
     Ok(outcome)
 }
 
+/// Returns whether a service of a running space restarts. That may pause the space, and give it other volumes.
+pub(super) fn is_restarting(context: &Context, space: Id<Space>) -> bool {
+    let status: SpaceStatus = context.replica.record(space, context.me).unwrap_or_default();
+    let mut services = status.workspace.iter().flat_map(|all| all.service_states.values());
+    status.is_usable() && services.any(|one| one.phase == ServicePhase::Restarting)
+}
+
 /// What is wrong with a backup, apart from what its streams say.
 #[derive(Default)]
 struct Faults {
@@ -125,7 +129,6 @@ struct Backup<'a> {
 
 impl Backup<'_> {
     async fn run(&self) -> Result<Outcome, Failure> {
-        self.wait_for_services().await;
         let exchanges = files::exchanges(self.context, self.facts.id);
         let (mut faults, volumes) = (Faults::default(), edits::volumes(self.context, self.facts));
         let draft = self.read_between_commands(&mut faults).await;
@@ -133,11 +136,13 @@ impl Backup<'_> {
             return Ok(Outcome { is_deferred: true, ..Outcome::default() });
         }
         let is_interrupted = matches!(&draft, Ok(Some(stored)) if stored.draft.is_interrupted());
-        // The job stays due, and its next attempt waits for the end of the emptying.
-        let was_emptied = files::exchanges(self.context, self.facts.id) != exchanges;
-        if ((is_interrupted || draft.is_err()) && (was_emptied || self.is_overtaken()))
-            || self.is_obsolete()
-        {
+        // The job stays due, and its next attempt follows the end of the restart.
+        let is_disturbed = || {
+            is_restarting(self.context, self.facts.id)
+                || files::exchanges(self.context, self.facts.id) != exchanges
+                || self.is_overtaken()
+        };
+        if ((is_interrupted || draft.is_err()) && is_disturbed()) || self.is_obsolete() {
             return Ok(Outcome::default());
         }
         let (mut snapshot, cause) = match self.commit(draft, faults).await {
@@ -182,20 +187,6 @@ impl Backup<'_> {
         };
         room::record_attempt(self.context, self.facts, attempt).await?;
         Ok(Outcome { listings, added, ..Outcome::default() })
-    }
-
-    /// Waits while a service restarts. That may pause the space, and give it other volumes.
-    async fn wait_for_services(&self) {
-        let Context { replica, me, .. } = self.context;
-        let is_restarting = || {
-            let status: SpaceStatus = replica.record(self.facts.id, *me).unwrap_or_default();
-            let mut services = status.workspace.iter().flat_map(|all| all.service_states.values());
-            status.is_usable() && services.any(|one| one.phase == ServicePhase::Restarting)
-        };
-        let deadline = Instant::now() + RESTART_TIMEOUT;
-        while is_restarting() && Instant::now() < deadline {
-            sleep(RESTART_POLL_INTERVAL).await;
-        }
     }
 
     /// Publishes the progress, until the backup is obsolete.

@@ -38,6 +38,7 @@ use self::entry::{Demand, Entry, Next, Watched};
 use super::{
     check::{self, Ended},
     healing,
+    job::is_restarting,
     pace::{Class, Load},
     pulse::{self, Pulses},
     turn::{Places, Turn},
@@ -282,6 +283,9 @@ fn obstacle(context: &Context, space: Id<Space>, platform: Option<Platform>) -> 
     }
     if context.helpers.has_writer(space) {
         return Some(Delay::Edited);
+    }
+    if is_restarting(context, space) {
+        return Some(Delay::NotBegun);
     }
     let instances = context.engines.instances_of(space.uuid(), platform);
     // A deleted space must have stopped before a helper can read its files.
