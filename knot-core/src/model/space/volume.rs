@@ -1,12 +1,17 @@
 //! Volumes: their documents, and the state that servers publish about them.
 
-use std::{collections::BTreeSet, fmt, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Placement, Space};
 use crate::{
+    generation::Generation,
     id::Id,
     model::{Server, User},
     schema::by_text,
@@ -147,6 +152,10 @@ pub struct VolumeStatus {
     /// The ids on the engine that an emptying of the volume has used. The server removes those to which no document leads.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub spare: BTreeSet<String>,
+    /// The spare ids that were emptied in place, each with the generation of the space that has them mounted. They can
+    /// have new files, so the server never removes them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub mounted: BTreeMap<String, Generation>,
     /// The id on the engine that has stood in for the volume during its last emptying in place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub substitute: Option<String>,

@@ -5,13 +5,15 @@
 //! While its files are deleted, its document leads to a complete substitute. So no start after a crash gets a part of them.
 //! The space is paused for the last round of the copy and for the deletion, so that each write is in one of the volumes.
 //!
-//! A crash of the home ends the pause. So the home then repeats all steps, with the files that are left or new.
+//! After a failure or a crash, the document stays there: the emptying [is interrupted](is_interrupted). The next attempt
+//! repeats all steps, with the files that are left or new. If the space stops first, [`spares`] keeps those.
 
 mod pause;
 
 use futures_util::FutureExt as _;
 use knot_core::{
     agent::files::{Item, Problem, Stamp},
+    id::Author,
     model::{Tree, Volume},
     replica::{Doc, EditError},
 };
@@ -27,6 +29,7 @@ use super::{
     storage::Location,
     volumes::{self, aside, spares},
 };
+use crate::context::Context;
 
 /// The emptying of one volume. Only the space's worker may carry it out.
 #[derive(Clone, Copy)]
@@ -46,25 +49,17 @@ pub(crate) struct Prepared<'a> {
     substitute: VolumeSpec,
     /// The stamps of the files that the copy has.
     known: Vec<Stamp>,
-    /// Whether an interrupted emptying may have deleted files.
-    is_resumed: bool,
+    /// The word in the name that the copy gets.
+    word: &'static str,
     _spares: RwLockReadGuard<'a, ()>,
 }
 
-/// An emptying has failed.
-pub(crate) enum Error {
-    /// The volume has all its files.
-    Unchanged(Failure),
-    /// The volume has a part of its files, so no service may use it. A dropped volume has all of them.
-    Partial(Failure),
-    /// The emptying is still [interrupted](Emptying::is_interrupted).
-    Unrecorded(EditError),
-}
-
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Self {
-        Self::Unchanged(failure)
-    }
+/// Returns whether a volume still leads to its substitute, while the space's container has the id `mounted`. That one
+/// may have a part of its files, so no service may start.
+pub(crate) fn is_interrupted(context: &Context, volume: &Doc<Volume>, mounted: Uuid) -> bool {
+    let current = engine_id(volume.id(), volume, context.replica.get(volume.space).as_deref());
+    current != mounted
+        && volumes::status(context, volume.id()).substitute == Some(current.to_string())
 }
 
 impl<'a> Emptying<'a> {
@@ -84,47 +79,37 @@ impl<'a> Emptying<'a> {
         engine: &dyn Services,
         images: &[(&str, &str)],
     ) -> Result<Prepared<'a>, Failure> {
-        let (Storage { context, .. }, substitute) = (self.storage, self.spec(Uuid::new_v4()));
-        spares::note_substitute(context, self.volume.id(), substitute.id).await?;
-        self.begin(self.current(), substitute, engine, images).await
-    }
-
-    /// Returns whether the volume still leads to its substitute, while the container has the id `mounted`.
-    pub(crate) fn is_interrupted(self, mounted: Uuid) -> bool {
-        let (status, current) =
-            (volumes::status(self.storage.context, self.volume.id()), self.current());
-        current.id != mounted && status.substitute == Some(current.id.to_string())
-    }
-
-    /// Completes an [interrupted](Self::is_interrupted) emptying. Do not cancel it.
-    pub(crate) async fn resume(self, engine: &dyn Services, mounted: Uuid) -> Result<(), Error> {
-        let Storage { context, driver, .. } = self.storage;
-        // The record may be older than the document, and a helper may still be deleting.
-        self.lead_to(self.current().id).await.map_err(Error::Unrecorded)?;
-        context.helpers.remove_unused(&**driver).await;
-        match self.begin(self.spec(mounted), self.current(), engine, &[]).await {
-            Ok(prepared) => Prepared { is_resumed: true, ..prepared }.finish().await.map(drop),
-            Err(failure) => Err(self.give_up(mounted, failure, true).await),
+        let (own, substitute) = (self.current(), self.spec(Uuid::new_v4()));
+        let context = self.storage.context;
+        let guard = spares::note_in_place(context, self.volume, own.id, substitute.id).await?;
+        for (image, path) in images {
+            let mount = Mount { volume: substitute.clone(), path: (*path).to_owned() };
+            engine.fill_volumes(image, &[mount]).await?;
         }
+        self.begin(own, substitute, aside::OLD, guard).await
+    }
+
+    /// Begins to complete an emptying that [`is_interrupted`].
+    pub(crate) async fn resume(self, mounted: Uuid) -> Result<Prepared<'a>, Failure> {
+        let (Storage { context, driver, .. }, substitute) = (self.storage, self.current());
+        let guard = spares::note_in_place(context, self.volume, mounted, substitute.id).await?;
+        // The record may be older than the document, and a helper may still be deleting.
+        self.lead_to(substitute.id).await?;
+        context.helpers.remove_unused(&**driver).await;
+        self.begin(self.spec(mounted), substitute, aside::REST, guard).await
     }
 
     async fn begin(
         self,
         own: VolumeSpec,
         substitute: VolumeSpec,
-        engine: &dyn Services,
-        images: &[(&str, &str)],
+        word: &'static str,
+        guard: RwLockReadGuard<'a, ()>,
     ) -> Result<Prepared<'a>, Failure> {
-        let (Storage { context, .. }, copy) = (self.storage, self.spec(Uuid::new_v4()));
-        let _spares =
-            spares::note(context, self.volume.id(), &[own.id, copy.id, substitute.id]).await?;
-        for (image, path) in images {
-            let mount = Mount { volume: substitute.clone(), path: (*path).to_owned() };
-            engine.fill_volumes(image, &[mount]).await?;
-        }
+        let (copy, known) = (self.spec(Uuid::new_v4()), Vec::new());
+        spares::add(self.storage.context, self.volume.id(), &[copy.id]).await?;
         let (from, to) =
             tokio::try_join!(self.open([&own, &substitute]), self.open([&copy, &own]))?;
-        let (known, is_resumed) = (Vec::new(), false);
         let prepared = Prepared {
             emptying: self,
             from,
@@ -133,25 +118,13 @@ impl<'a> Emptying<'a> {
             copy,
             substitute,
             known,
-            is_resumed,
-            _spares,
+            word,
+            _spares: guard,
         };
         let round = prepared.transfer(&prepared.own, &prepared.copy, &[], false).await;
         let (known, inexact) = round.map_err(not_copied)?;
         // Otherwise the last round must meet the problem again.
         Ok(if inexact.is_empty() { Prepared { known, ..prepared } } else { prepared })
-    }
-
-    /// Ends an emptying in place. Even then, the document must lead to the volume that the container has.
-    async fn give_up(self, own: Uuid, Failure(why): Failure, is_partial: bool) -> Error {
-        let name = &self.volume.name;
-        match self.lead_to(own).await {
-            Err(error) => Error::Unrecorded(error),
-            Ok(()) if is_partial => {
-                Error::Partial(Failure(format!("the volume {name} is only partly emptied: {why}")))
-            }
-            Ok(()) => Error::Unchanged(Failure(why)),
-        }
     }
 
     async fn lead_to(self, engine: Uuid) -> Result<(), EditError> {
@@ -177,38 +150,41 @@ impl<'a> Emptying<'a> {
 
 impl Prepared<'_> {
     /// Empties the volume, and returns the name of the one with the old files. Do not cancel it: programs would continue,
-    /// and write to files that no document leads to.
-    pub(crate) async fn finish(self) -> Result<Option<String>, Error> {
-        let Storage { space, driver, .. } = self.emptying.storage;
-        let (thaw, mut is_partial) = (CancellationToken::new(), self.is_resumed);
+    /// while a helper still deletes.
+    pub(crate) async fn finish(self) -> Result<Option<String>, Failure> {
+        let Storage { context, space, driver, .. } = self.emptying.storage;
+        let thaw = CancellationToken::new();
         let _thaw = thaw.clone().drop_guard();
         let pause = || driver.pause(space.id().uuid(), thaw.clone());
-        let result = while_paused(pause, self.exchange(&mut is_partial)).await;
+        let result = match while_paused(pause, self.exchange()).await {
+            Ok(aside) => {
+                let led = self.emptying.lead_to(self.own.id).await;
+                thaw.cancel();
+                led.map(|()| aside).map_err(Failure::from)
+            }
+            Err(failure) => {
+                // The exchange's commit can still be under way. This one follows it, whether it succeeds or not.
+                let (id, author) = (self.emptying.volume.id(), Author::Server(context.me));
+                context.replica.edit(id, author, |_| Ok(())).await.ok();
+                Err(failure)
+            }
+        };
         // After a failure, a helper may be deleting until it is removed.
-        if result.is_ok() {
-            thaw.cancel();
-        }
         tokio::join!(self.from.close(), self.to.close());
-        match result {
-            Ok(aside) => Ok(aside),
-            Err(failure) => Err(self.emptying.give_up(self.own.id, failure, is_partial).await),
-        }
+        result
     }
 
-    /// Completes the copy, and gives the volume the files of its substitute. Sets `is_partial` before it deletes any.
-    async fn exchange(&self, is_partial: &mut bool) -> Result<Option<String>, Failure> {
-        let Self { emptying, own, copy, substitute, .. } = self;
+    /// Completes the copy, lets the document lead to the substitute, and gives the volume the files of that.
+    async fn exchange(&self) -> Result<Option<String>, Failure> {
+        let Self { emptying, own, copy, substitute, word, .. } = self;
         let Storage { context, space, .. } = emptying.storage;
         let (_, inexact) = self.transfer(own, copy, &self.known, true).await.map_err(not_copied)?;
         if let Some(problem) = inexact.first() {
             return Err(not_copied(Failure(shorten(&problem.to_string()))));
         }
-        let word = if self.is_resumed { aside::REST } else { aside::OLD };
         let aside =
             aside::replace(context, space, emptying.volume, copy.id, substitute.id, word).await?;
-        *is_partial = true;
         self.transfer(substitute, own, &[], true).await?;
-        emptying.lead_to(own.id).await?;
         Ok(aside)
     }
 

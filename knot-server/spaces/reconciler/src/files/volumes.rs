@@ -201,7 +201,7 @@ async fn apply_documents(
         if !context.freshness.of(volume.space).may_act() {
             continue;
         }
-        spares::remove(context, id, &**driver).await?;
+        spares::remove(context, &volume, &**driver).await?;
         archives::compare(context, &volume, spec.id, platform, engine_volumes).await?;
         if volume.dropped && volume.discard.contains(&spec.id.to_string()) {
             remove_dropped(context, id, spec.id, &**driver).await?;

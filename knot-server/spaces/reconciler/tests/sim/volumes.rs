@@ -1,8 +1,14 @@
 //! Volumes disappear from their engine or their template.
 
-use std::fs;
+use std::{fs, time::Duration};
 
-use knot_core::model::Volume;
+use knot_core::{
+    id::Author,
+    model::{Reattach, Volume},
+};
+use knot_engine::VolumeSpec;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use crate::{
     oracle::{Files, read_files},
@@ -112,6 +118,48 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
         world.discard("other-old-2").await;
         world.until("the removal", |world| (world.volumes(0).len() == 1).then_some(())).await;
         world.assert_files(&[("work", "draft")]);
+    });
+}
+
+/// Leaves what an interrupted emptying of `data` does. Returns the id on the engine that the running space has.
+async fn interrupt_emptying(world: &World) -> String {
+    let mut status = world.volume_status("data", 0);
+    let spec = VolumeSpec { id: Uuid::from_u128(1), name: "data".to_owned(), ..Default::default() };
+    world.engines[0].driver(CancellationToken::new()).ensure_volume(&spec).await.unwrap();
+    let reattach = Reattach { engine: spec.id, volumes_reset_at: world.doc().volumes_reset_at };
+    let (home, id) = (world.replica_of(0), Volume::id_of(world.space, "data"));
+    let edit = home.edit(id, Author::Server(world.id(0)), move |edit| {
+        edit.set(Volume::reattach, Some(reattach));
+        Ok(())
+    });
+    edit.await.unwrap();
+    let own = status.engine_id.replace(spec.id.to_string()).unwrap();
+    status.substitute = Some(spec.id.to_string());
+    status.spare.insert(own.clone());
+    status.mounted.insert(own.clone(), world.status().generation);
+    home.publish_record(id, &status).await.unwrap();
+    own
+}
+
+#[test]
+fn writes_after_an_interrupted_emptying_become_a_dropped_volume_at_the_stop() {
+    play(11, async |world| {
+        world.start().await;
+        let directory = world.mounts().unwrap().remove("/data").unwrap();
+        let own = interrupt_emptying(world).await;
+        world.write("work", "late");
+        world.oracle.lock().chosen(world.space.uuid(), Files::new());
+        world.pass(Duration::from_secs(30)).await;
+        assert_eq!(world.volume_status("data-rest-1", 0).engine_id, None);
+
+        world.stop().await;
+        let is_told = |world: &World| world.notice().contains("dev:data-rest-1 --to data");
+        world.until("the notice", |world| is_told(world).then_some(())).await;
+        world.start().await;
+        world.assert_files(&[]);
+        assert_eq!(world.volume_status("data-rest-1", 0).engine_id, Some(own));
+        assert_eq!(read_files(&directory), files(&[("work", "late")]));
+        assert!(world.volume_status("data", 0).mounted.is_empty());
     });
 }
 

@@ -46,6 +46,20 @@ pub(in crate::files) async fn replace(
     Ok(aside)
 }
 
+/// Gives a dropped volume the files that an interrupted emptying of `target` has left at `engine`, and tells the users.
+pub(super) async fn keep_rest(
+    context: &Context,
+    space: &Doc<Space>,
+    target: &Doc<Volume>,
+    engine: Uuid,
+) -> Result<(), EditError> {
+    let mut batch = Batch::new(Author::Server(context.me));
+    let rest = set_aside(context, space, target, engine, REST, &mut batch).await?;
+    context.replica.commit(batch).await?;
+    let notice = notices::volume_replaced(&space.name, &rest, &target.name);
+    record::warn(context, space.id(), notice).await
+}
+
 /// Gives a volume the files with this id on the engine. No document leads to its former ones.
 pub(in crate::files) async fn lead_to(
     context: &Context,
@@ -135,33 +149,46 @@ async fn exchange(
     word: &str,
     mut batch: Batch,
 ) -> Result<Option<String>, EditError> {
-    let (me, volumes_reset_at) = (context.me, space.volumes_reset_at);
     let mut aside = None;
     if has_files(context, space, target) {
-        let (name, old) = (free_name(context, space.id(), &target.name, word), target.clone());
-        let id = Volume::id_of(space.id(), &name);
-        // First, because only a record shows that a dropped volume has files.
-        hold(context, id, engine).await?;
-        aside = Some(name.clone());
-        batch.put(id, move |edit| {
-            edit.set(Volume::name, name);
-            edit.set(Volume::space, old.space);
-            edit.set(Volume::owner, old.owner);
-            edit.set(Volume::platform, old.platform.clone());
-            edit.set(Volume::server, Id::from_uuid(me.0));
-            edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
-            edit.set(Volume::dropped, true);
-            edit.set(Volume::exchanged, true);
-            edit.set(Volume::successor, old.name.clone());
-            edit.set_sparse(Volume::size, old.size);
-            edit.set_sparse(Volume::keep, old.keep);
-            edit.set_sparse(Volume::cache, old.cache);
-            edit.set_sparse(Volume::service, old.service.clone());
-            edit.set_sparse(Volume::service_path, old.service_path.clone());
-            Ok(())
-        });
+        aside = Some(set_aside(context, space, target, engine, word, &mut batch).await?);
     }
     commit(context, space, target.id(), new, batch).await?;
+    Ok(aside)
+}
+
+/// Adds to a batch a dropped volume with former files of `target`, which are at `engine`. Returns its name.
+async fn set_aside(
+    context: &Context,
+    space: &Doc<Space>,
+    target: &Doc<Volume>,
+    engine: Uuid,
+    word: &str,
+    batch: &mut Batch,
+) -> Result<String, EditError> {
+    let (me, volumes_reset_at) = (context.me, space.volumes_reset_at);
+    let (name, old) = (free_name(context, space.id(), &target.name, word), target.clone());
+    let id = Volume::id_of(space.id(), &name);
+    // First, because only a record shows that a dropped volume has files.
+    hold(context, id, engine).await?;
+    let aside = name.clone();
+    batch.put(id, move |edit| {
+        edit.set(Volume::name, name);
+        edit.set(Volume::space, old.space);
+        edit.set(Volume::owner, old.owner);
+        edit.set(Volume::platform, old.platform.clone());
+        edit.set(Volume::server, Id::from_uuid(me.0));
+        edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
+        edit.set(Volume::dropped, true);
+        edit.set(Volume::exchanged, true);
+        edit.set(Volume::successor, old.name.clone());
+        edit.set_sparse(Volume::size, old.size);
+        edit.set_sparse(Volume::keep, old.keep);
+        edit.set_sparse(Volume::cache, old.cache);
+        edit.set_sparse(Volume::service, old.service.clone());
+        edit.set_sparse(Volume::service_path, old.service_path.clone());
+        Ok(())
+    });
     Ok(aside)
 }
 

@@ -1,20 +1,22 @@
 //! Removes the volumes that an emptying has left on the engine, however it has ended.
 //!
 //! The emptying first records all ids that it works with. Afterwards, each one goes to which no document leads.
+//! Only one that the space has had mounted stays: programs may have written to it since its emptying was interrupted.
 
 use std::collections::BTreeMap;
 
 use knot_core::{
+    generation::Generation,
     id::{Author, Id},
-    model::Volume,
-    replica::EditError,
+    model::{Volume, VolumeStatus},
+    replica::{Doc, EditError},
 };
 use knot_engine::Driver;
 use tokio::sync::RwLockReadGuard;
 use uuid::Uuid;
 
-use super::{change, orphans::drop_claimed, status};
-use crate::context::Context;
+use super::{aside, change, orphans::drop_claimed, status};
+use crate::{context::Context, files::origins, record};
 
 /// Records ids on the engine that may be spare as soon as the result is dropped.
 pub(in crate::files) async fn note<'a>(
@@ -23,27 +25,45 @@ pub(in crate::files) async fn note<'a>(
     engine_ids: &[Uuid],
 ) -> Result<RwLockReadGuard<'a, ()>, EditError> {
     let guard = context.emptying.read().await;
-    change(context, id, |status| status.spare.extend(engine_ids.iter().map(Uuid::to_string)))
-        .await?;
+    add(context, id, engine_ids).await?;
     Ok(guard)
 }
 
-/// Records the id on the engine that is about to stand in for a volume.
-pub(in crate::files) async fn note_substitute(
+/// Like [`note`], for the id that the running space has mounted, and the one that stands in for it.
+pub(in crate::files) async fn note_in_place<'a>(
+    context: &'a Context,
+    volume: &Doc<Volume>,
+    own: Uuid,
+    substitute: Uuid,
+) -> Result<RwLockReadGuard<'a, ()>, EditError> {
+    let guard = context.emptying.read().await;
+    let generation = record::read(context, volume.space).generation;
+    let note_both = |status: &mut VolumeStatus| {
+        status.spare.extend([own.to_string(), substitute.to_string()]);
+        status.mounted.insert(own.to_string(), generation);
+        status.substitute = Some(substitute.to_string());
+    };
+    change(context, volume.id(), note_both).await?;
+    Ok(guard)
+}
+
+/// Records further ids. The caller must have the result of [`note`] or [`note_in_place`].
+pub(in crate::files) async fn add(
     context: &Context,
     id: Id<Volume>,
-    engine: Uuid,
+    engine_ids: &[Uuid],
 ) -> Result<(), EditError> {
-    change(context, id, |status| status.substitute = Some(engine.to_string())).await
+    change(context, id, |status| status.spare.extend(engine_ids.iter().map(Uuid::to_string))).await
 }
 
 /// Removes the spare volumes in this server's record of a volume. The next call repeats what fails.
 pub(super) async fn remove(
     context: &Context,
-    id: Id<Volume>,
+    volume: &Doc<Volume>,
     driver: &dyn Driver,
 ) -> Result<(), EditError> {
-    let noted = status(context, id).spare;
+    let id = volume.id();
+    let VolumeStatus { spare: noted, mounted, .. } = status(context, id);
     if noted.is_empty() {
         return Ok(());
     }
@@ -55,13 +75,49 @@ pub(super) async fn remove(
     drop_claimed(context, &mut spare);
     let mut left = Vec::new();
     for (engine, name) in spare {
-        // A helper or the space can still have it.
-        if driver.remove_volume(engine).await.is_err() {
+        let is_done = match mounted.get(name) {
+            Some(generation) => keep(context, volume, engine, *generation, driver).await?,
+            // A helper can still have it.
+            None => driver.remove_volume(engine).await.is_ok(),
+        };
+        if !is_done {
             left.push(name.clone());
         }
     }
     change(context, id, |status| {
-        status.spare.retain(|one| left.contains(one) || !noted.contains(one))
+        status.spare.retain(|one| left.contains(one) || !noted.contains(one));
+        status.mounted.retain(|one, _| status.spare.contains(one));
     })
     .await
+}
+
+/// Keeps the files that an interrupted emptying has left at `engine`. Returns `false` while the `generation` that has
+/// them may exist, because a restart of a service can still complete the emptying.
+async fn keep(
+    context: &Context,
+    volume: &Doc<Volume>,
+    engine: Uuid,
+    generation: Generation,
+    driver: &dyn Driver,
+) -> Result<bool, EditError> {
+    let seen = context.engines.instances_of(volume.space.uuid(), Some(driver.platform()));
+    if seen.is_none_or(|all| all.iter().any(|(_, one)| one.labels.generation == generation)) {
+        return Ok(false);
+    }
+    let Ok(listed) = driver.list_volumes().await else { return Ok(false) };
+    // After a complete emptying, a move may have removed it.
+    if listed.is_some_and(|all| all.iter().all(|one| one.id != engine)) {
+        return Ok(true);
+    }
+    let space = context.replica.get(volume.space);
+    if let Some(space) = space.filter(|one| one.placement.server == context.me) {
+        aside::keep_rest(context, &space, volume, engine).await?;
+    } else {
+        // The space has left, and all its files that stay behind are archives.
+        let (name, guard) = (engine.to_string(), context.volumes.lock().await);
+        origins::note(context, volume.space, &name).await?;
+        drop(guard);
+        change(context, volume.id(), |status| status.archived.extend([name])).await?;
+    }
+    Ok(true)
 }

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     context::{Context, given_secrets},
-    files::emptying::Error,
+    files,
     record::{self, Event},
     setup::{
         Revision, Setup,
@@ -35,7 +35,8 @@ use crate::{
     },
 };
 
-const EMPTY_AGAIN: &str = "restart it with `--empty-volumes` again";
+/// The advice after an interrupted emptying. The next start mounts the complete substitute.
+const RESTART_SPACE: &str = "restart the space";
 
 /// The services of a running instance.
 #[derive(Clone, Copy)]
@@ -105,6 +106,10 @@ impl<'a> Restarter<'a> {
                 emptied.extend(startup.volumes_of(spec).cloned());
             }
         }
+        let interrupted = self.interrupted(&startup);
+        if startup.has_any(&startup.group_of(name, &emptied), &interrupted) {
+            emptied.extend(interrupted);
+        }
         let group = startup.group_of(name, &emptied);
         for (spec, _) in &startup.services {
             if group.contains(&spec.name) {
@@ -142,22 +147,18 @@ impl<'a> Restarter<'a> {
         if let Err(error) = engine.stop_named_services(self.instance, &group, grace).await {
             return Ok(fail_all(format!("could not be stopped: {error}"), None));
         }
-        match self.empty(engine, &startup, &emptied, (&reporter, name), cancellation).await {
-            Ok(()) => {}
-            Err(Error::Unchanged(Failure(why))) => {
-                refuse(format!("emptying its volumes failed: {why}"))
+        let exchanges = files::exchanges(context, space.id());
+        let result = self.empty(engine, &startup, &emptied, (&reporter, name), cancellation).await;
+        if let Err(Failure(why)) = result {
+            if startup.has_any(&group, &self.interrupted(&startup)) {
+                let why = format!("a volume is only partly emptied: {why}");
+                refuse(format!("{why}; {RESTART_SPACE}"));
+                let advice = Some(RESTART_SPACE.to_owned());
+                return Ok(fail_all(format!("was not started: {why}"), advice));
             }
-            Err(Error::Partial(Failure(why))) => {
-                refuse(why.clone());
-                return Ok(fail_all(
-                    format!("was not started: {why}"),
-                    Some(EMPTY_AGAIN.to_owned()),
-                ));
-            }
-            Err(Error::Unrecorded(error)) => return Err(error),
+            refuse(format!("emptying its volumes failed: {why}"));
         }
-        let has_emptied =
-            outcome().service_states.get(name).is_some_and(|own| !own.emptied.is_empty());
+        let has_emptied = !emptied.is_empty() && files::exchanges(context, space.id()) != exchanges;
         // The documents know each exchange of files, also one that a crash has interrupted.
         for mount in startup.services.iter_mut().flat_map(|(spec, _)| &mut spec.container.mounts) {
             if let Some(volume) = context.replica.get(Volume::id_of(space.id(), &mount.volume.name))
@@ -236,10 +237,7 @@ impl<'a> Restarter<'a> {
     pub(crate) async fn give_up(self, name: &str) -> Result<(), EditError> {
         let (why, advice) = match self.resume_emptying(name).await {
             Ok(()) => (String::new(), None),
-            Err(Error::Unchanged(Failure(why)) | Error::Partial(Failure(why))) => {
-                (format!(": {why}"), Some(EMPTY_AGAIN.to_owned()))
-            }
-            Err(Error::Unrecorded(error)) => return Err(error),
+            Err(Failure(why)) => (format!(": {why}"), Some(RESTART_SPACE.to_owned())),
         };
         let reporter = self.reporter();
         reporter.update_service(name, |own| own.phase = ServicePhase::Settled);
@@ -330,6 +328,15 @@ mod tests {
         let emptied = Vec::from_iter(startup.volumes_of(&startup.services[0].0).cloned());
         assert_eq!(emptied, [mount("rows")]);
         assert_eq!(startup.group_of("db", &emptied), ["db", "dump", "tunnel"]);
+    }
+
+    #[test]
+    fn an_interrupted_emptying_concerns_only_the_groups_that_have_its_volume() {
+        let startup = startup();
+        for (name, expected) in [("db", false), ("dump", true), ("tunnel", true), ("web", false)] {
+            let group = startup.group_of(name, &[]);
+            assert_eq!(startup.has_any(&group, &[mount("keys")]), expected, "{name}");
+        }
     }
 
     #[test]

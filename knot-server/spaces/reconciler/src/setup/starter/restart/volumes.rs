@@ -15,13 +15,30 @@ use super::Restarter;
 use crate::{
     files::{
         Storage,
-        emptying::{Emptying, Error},
+        emptying::{Emptying, is_interrupted},
     },
     setup::{reporter::Reporter, starter::Startup},
 };
 
 impl Restarter<'_> {
-    /// Empties the volumes of these mounts, and records each for a service at once: a stop or a crash may follow.
+    /// Returns the mounts of all volumes whose emptying [`is_interrupted`].
+    pub(super) fn interrupted(self, startup: &Startup) -> Vec<Mount> {
+        let space = Id::<Space>::from_uuid(self.instance.labels.space);
+        let is_affected = |mount: &&Mount| {
+            let name = &mount.volume.name;
+            let volume = self.context.replica.get(Volume::id_of(space, name));
+            let found = volume.zip(startup.mounted.get(name));
+            found.is_some_and(|(volume, mounted)| is_interrupted(self.context, &volume, *mounted))
+        };
+        let mut all = Vec::new();
+        for (spec, _) in &startup.services {
+            all.extend(startup.volumes_of(spec).filter(is_affected).cloned());
+        }
+        all
+    }
+
+    /// Empties the volumes of these mounts, or completes their interrupted emptying. Records the old files of each for a
+    /// service at once: a stop or a crash may follow.
     pub(super) async fn empty(
         self,
         engine: &dyn Services,
@@ -29,7 +46,7 @@ impl Restarter<'_> {
         mounts: &[Mount],
         (reporter, service): (&Reporter<'_>, &str),
         cancellation: &Mutex<()>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Failure> {
         let space = Id::<Space>::from_uuid(self.instance.labels.space);
         for name in BTreeSet::from_iter(mounts.iter().map(|mount| &mount.volume.name)) {
             let Some(volume) = self.context.replica.get(Volume::id_of(space, name)) else {
@@ -37,13 +54,20 @@ impl Restarter<'_> {
             };
             let storage = Storage::holding(self.context, space).await?;
             let emptying = Emptying { storage: &storage, volume: &volume };
-            let (aside, _guard) = if startup.mounted.contains_key(name) {
-                let images = startup.images_of(name);
-                let prepared = emptying.prepare(engine, &images).boxed().await?;
-                let guard = cancellation.lock().await;
-                (prepared.finish().boxed().await?, Some(guard))
-            } else {
-                (emptying.replace().await?, None)
+            let (aside, _guard) = match startup.mounted.get(name).copied() {
+                Some(mounted) if is_interrupted(self.context, &volume, mounted) => {
+                    let prepared = emptying.resume(mounted).boxed().await?;
+                    let _guard = cancellation.lock().await;
+                    prepared.finish().boxed().await?;
+                    continue;
+                }
+                Some(_) => {
+                    let images = startup.images_of(name);
+                    let prepared = emptying.prepare(engine, &images).boxed().await?;
+                    let guard = cancellation.lock().await;
+                    (prepared.finish().boxed().await?, Some(guard))
+                }
+                None => (emptying.replace().await?, None),
             };
             let emptied = aside.map(|aside| (name.clone(), aside));
             reporter.update_service(service, |own| own.emptied.extend(emptied));
@@ -53,33 +77,28 @@ impl Restarter<'_> {
     }
 
     /// Completes the emptying of a service's volume, if the end of the server's process has interrupted its deletion.
-    pub(super) async fn resume_emptying(self, service: &str) -> Result<(), Error> {
+    pub(super) async fn resume_emptying(self, service: &str) -> Result<(), Failure> {
         let Some((engine, startup, _)) = self.load() else { return Ok(()) };
-        let space = Id::<Space>::from_uuid(self.instance.labels.space);
-        let mut mounts = Vec::<Mount>::new();
-        for (spec, _) in &startup.services {
-            if spec.name == service {
-                mounts.extend(startup.volumes_of(spec).cloned());
-            }
+        let mounts = self.interrupted(&startup);
+        if !startup.has_any(&[service.to_owned()], &mounts) {
+            return Ok(());
         }
-        for mount in mounts {
-            let volume = self.context.replica.get(Volume::id_of(space, &mount.volume.name));
-            let mounted = startup.mounted.get(&mount.volume.name).copied();
-            let Some((volume, mounted)) = volume.zip(mounted) else { continue };
-            let storage = Storage::holding(self.context, space).await?;
-            let emptying = Emptying { storage: &storage, volume: &volume };
-            if emptying.is_interrupted(mounted) {
-                emptying.resume(engine, mounted).boxed().await?;
-                // An entrypoint may have noted outside the volume that it has filled it.
-                let group = startup.group_of(service, &[mount]);
-                engine.remove_named_services(self.instance, &group).await.map_err(Failure::from)?;
-            }
-        }
-        Ok(())
+        let (reporter, cancellation) = (self.reporter(), Mutex::new(()));
+        self.empty(engine, &startup, &mounts, (&reporter, service), &cancellation).await?;
+        // An entrypoint may have noted outside the volume that it has filled it.
+        let group = startup.group_of(service, &mounts);
+        Ok(engine.remove_named_services(self.instance, &group).await?)
     }
 }
 
 impl Startup {
+    /// Returns whether one of these services has one of these mounts.
+    pub(super) fn has_any(&self, services: &[String], mounts: &[Mount]) -> bool {
+        self.services.iter().any(|(spec, _)| {
+            services.contains(&spec.name) && self.volumes_of(spec).any(|one| mounts.contains(one))
+        })
+    }
+
     /// Returns the image of each service that has a volume, and the mount point there.
     fn images_of(&self, volume: &str) -> Vec<(&str, &str)> {
         let mut all = Vec::new();
