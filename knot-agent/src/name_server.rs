@@ -98,7 +98,8 @@ fn take_over(
     serve: impl FnOnce(net::UdpSocket, Vec<SocketAddr>) -> io::Result<()>,
 ) -> io::Result<()> {
     let taken = || {
-        let (before, bind) = (fs::read_to_string(RESOLV_CONF)?, || net::UdpSocket::bind((ADDRESS, PORT)));
+        let (before, bind) =
+            (fs::read_to_string(RESOLV_CONF)?, || net::UdpSocket::bind((ADDRESS, PORT)));
         let servers = resolv_conf::servers(&before);
         if before.starts_with(OWN_NAME_SERVER) {
             // Either a server already runs, or the home has written the file for a container without a network.

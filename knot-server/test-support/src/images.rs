@@ -224,7 +224,11 @@ pub fn import_base(host: Option<&str>, name: &str) {
 /// Like [`import_base`], with the files of these layers, and with further options of `docker import`.
 pub fn import(host: Option<&str>, name: &str, layers: &[Layer], options: &[&str]) {
     let mut import = Command::new("docker");
-    import.envs(host.map(|host| ("DOCKER_HOST", host))).arg("import").args(options).args(["-", name]);
+    import
+        .envs(host.map(|host| ("DOCKER_HOST", host)))
+        .arg("import")
+        .args(options)
+        .args(["-", name]);
     succeed(&mut import, &build(layers));
 }
 

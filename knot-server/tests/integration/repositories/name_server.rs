@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use knot_test_support::{images::{Layer, import}, wait::eventually};
+use knot_test_support::{
+    images::{Layer, import},
+    wait::eventually,
+};
 use serde_json::json;
 
 use super::{
@@ -51,7 +54,12 @@ fn with_nginx(site: Option<Arc<Site>>) -> Option<Scene> {
     let mut scene = Scene::new(site, "")?;
     scene.template_image = format!("{REGISTRY}/{}:1", scene.name);
     let options = ["--change", &format!("LABEL {}", scene.registry.label())];
-    import(scene.site.engine().as_deref(), &scene.template_image, &[Layer::Base, Layer::Nginx], &options);
+    import(
+        scene.site.engine().as_deref(),
+        &scene.template_image,
+        &[Layer::Base, Layer::Nginx],
+        &options,
+    );
     scene.site.cluster.allow(0, &format!("registry:{REGISTRY}"));
     Some(scene)
 }
@@ -61,7 +69,10 @@ fn play(scene: &Scene, lines: &str, user: &str) {
     scene.apply(&format!("{DEVCONTAINER}pull: never\n{lines}")).unwrap();
     let has_addresses = !lines.contains("outgoing");
     let compose = [PROJECT, if has_addresses { ON_PORT_53 } else { "" }].concat();
-    let files = [(COMPOSE, &*compose.replace("IMAGE", &scene.template_image).replace("USER", user)), ("proxy.sh", PROXY)];
+    let files = [
+        (COMPOSE, &*compose.replace("IMAGE", &scene.template_image).replace("USER", user)),
+        ("proxy.sh", PROXY),
+    ];
     scene.commit(&with_compose(json!({})), &files);
     let space = scene.create_saved();
     let ask = |script: &str| {

@@ -38,13 +38,22 @@ pub(super) fn endpoint(
 
 /// Leads the programs of a container without a network to the agent's name server, before it starts. Podman gives such a
 /// container no file for that, and its services share none with it.
-pub(super) async fn lead_offline(client: &Client, id: &str, spec: &InstanceSpec, progress: &Progress) {
+pub(super) async fn lead_offline(
+    client: &Client,
+    id: &str,
+    spec: &InstanceSpec,
+    progress: &Progress,
+) {
     if client.flavour == Flavour::Podman
         && spec.launch.serves_names
-        && let Err(failure) = client.unpack(id, "/", &[Entry::file(RESOLV_CONF, 0o644, OWN_NAME_SERVER.as_bytes())]).await
+        && let Err(failure) = client
+            .unpack(id, "/", &[Entry::file(RESOLV_CONF, 0o644, OWN_NAME_SERVER.as_bytes())])
+            .await
     {
         let cause = engine_message(&failure);
-        progress.line(format!("cannot write {RESOLV_CONF}: {cause}; programs may not find the services"));
+        progress.line(format!(
+            "cannot write {RESOLV_CONF}: {cause}; programs may not find the services"
+        ));
     }
 }
 

@@ -35,7 +35,9 @@ impl Docker {
         );
         let of_instance = of_instance.ok().flatten();
         let in_use = of_instance.as_ref().map(Source::of).filter(|source| *source != Source::Own);
-        let is_offline = of_instance.and_then(|one| one.host_config?.network_mode).is_some_and(|mode| mode == "none");
+        let is_offline = of_instance
+            .and_then(|one| one.host_config?.network_mode)
+            .is_some_and(|mode| mode == "none");
         let (existing, image) = (existing.map_err(failed)?, image?);
         let system = match &spec.container.system {
             Some(system) => {
