@@ -17,6 +17,8 @@ use crate::context::Context;
 
 /// The name of the step that starts services.
 pub(super) const STEP: &str = "services";
+/// The agent's name server leaves its port only to a service that declares it.
+const PORT_ADVICE: &str = "if it needs port 53, give it `expose: [53]` in the Compose file, and rebuild the space; otherwise ";
 
 /// A change of a service after its start.
 #[derive(Debug, PartialEq, Eq)]
@@ -89,11 +91,21 @@ async fn add_news(
     }
 }
 
-fn usual_advice(reporter: &Reporter<'_>, service: &str) -> String {
+/// Returns what to do about a service whose failure has this `output`.
+fn usual_advice(reporter: &Reporter<'_>, service: &str, output: &str) -> String {
     let target = format!("{} --service {service}", reporter.space_name());
+    let port = if lacks_port(output) { PORT_ADVICE } else { "" };
     format!(
-        "read its log with `knot logs {target}`, and try again with `knot space restart {target}`"
+        "{port}read its log with `knot logs {target}`, and try again with `knot space restart {target}`"
     )
+}
+
+/// Returns whether a program complains that another one listens on its port.
+fn lacks_port(output: &str) -> bool {
+    let output = output.to_ascii_lowercase();
+    ["address already in use", "address in use", "eaddrinuse"]
+        .iter()
+        .any(|words| output.contains(words))
 }
 
 pub(super) fn record_failure(
@@ -102,7 +114,7 @@ pub(super) fn record_failure(
     why: &str,
     advice: Option<String>,
 ) {
-    let advice = advice.unwrap_or_else(|| usual_advice(reporter, name));
+    let advice = advice.unwrap_or_else(|| usual_advice(reporter, name, why));
     let message = format!("service {name} {why}; {advice}");
     reporter.problem(SetupProblemKind::ServiceFailed, name, message);
 }
@@ -115,7 +127,8 @@ pub(super) async fn record_restarts(
 ) {
     let output = log_output(engine, name, id, &reporter.progress(STEP)).await;
     let advice = memory_advice(engine, id, None).await;
-    let usual = || format!("it starts again for half an hour; {}", usual_advice(reporter, name));
+    let usual =
+        || format!("it starts again for half an hour; {}", usual_advice(reporter, name, &output));
     let advice = advice.unwrap_or_else(usual);
     let message = format!("service {name} keeps ending{output}; {advice}");
     reporter.problem(SetupProblemKind::ServiceRestarting, name, message);
@@ -174,6 +187,18 @@ pub(super) async fn log_output(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn programs_name_a_taken_port_in_several_ways() {
+        for output in [
+            "httpd: bind: Address already in use",
+            "bind: Address in use",
+            "Error: listen EADDRINUSE",
+        ] {
+            assert!(lacks_port(output), "{output}");
+        }
+        assert!(!lacks_port("bind: Permission denied"));
+    }
 
     #[test]
     fn a_message_has_each_line_of_a_service_once() {
