@@ -77,8 +77,11 @@ async fn list(client: &Client) -> Result<Vec<Volume>, Failure> {
 fn outcome(source: &Volume, to: &str, before: &[Volume], now: &[Volume]) -> Result<String, String> {
     let is_own = |one: &&Volume| one.space_id == source.space_id && one.state == "present";
     let used = |name: &str| now.iter().filter(is_own).find(|one| one.name == name && !one.unused);
+    // The files of a volume that has only an archive are in a row of their own.
+    let rows = before.iter().filter(|one| one.id == source.id && source.engine_id.is_empty());
+    let ids = Vec::from_iter(rows.chain([source]).map(|one| &one.engine_id));
     match used(to) {
-        Some(target) if target.engine_id == source.engine_id => {}
+        Some(target) if ids.contains(&&target.engine_id) => {}
         None => return Err(format!("the space no longer uses the volume {to}")),
         Some(_) if used(&source.name).is_some() => return Err("the space uses it again".to_owned()),
         Some(_) => return Err(format!("{to} has other files")),
@@ -111,6 +114,9 @@ mod tests {
         let done = volume("db", "a", false);
         let kept = check(&[done.clone(), volume("db-old-1", "b", true)]).unwrap();
         assert!(kept.ends_with("; db-old-1 has the replaced files"), "{kept}");
+        assert!(
+            outcome(&volume("old", "", false), "db", &before, std::slice::from_ref(&done)).is_ok()
+        );
         // An empty volume is being deleted.
         assert!(check(&[done, volume("db-old-1", "b", false)]).unwrap().ends_with("has restarted"));
 

@@ -389,6 +389,13 @@ async fn only_an_unused_volume_takes_the_place_of_one_in_use() {
     assert_eq!(server.replica.get(old).unwrap().replaces, "data");
     assert_eq!(anna.delete("/volumes/web:old").await.status, StatusCode::NO_CONTENT);
     assert_eq!(server.replica.get(old).unwrap().replaces, "");
+
+    let archive = Uuid::new_v4();
+    let status = VolumeStatus { archived: [archive.to_string()].into(), ..VolumeStatus::default() };
+    server.replica.publish_record(old, &status).await.unwrap();
+    anna.post(&path, to("data")).await.ok();
+    let asked = server.replica.get(old).unwrap();
+    assert_eq!((asked.reattach.unwrap().engine, asked.replaces.as_str()), (archive, "data"));
 }
 
 #[tokio::test]

@@ -36,26 +36,34 @@ pub async fn reattach(
             volume.name
         )));
     };
-    let engine = archived(app, &volume, &space, named)?;
-    if volume.discard.contains(&engine) {
-        return Err(in_use(format!("{engine} is being deleted")));
-    }
+    let chosen = choose(app, caller, &volume, &space, named).await?;
     if !is_stopped(app, &space) {
         return Err(in_use(format!(
             "{} is using its current volume: stop the space first",
             space.name
         )));
     }
+    tracing::info!(volume = %volume.id(), engine = %chosen.engine, by = %caller.user, "archived volume reattached");
+    change(app, caller, &volume, move |edit| edit.set(Volume::reattach, Some(chosen))).await
+}
+
+/// Returns what leads a volume to the archive that was `named`, or to its only one, if the caller may use that.
+pub(super) async fn choose(
+    app: &App,
+    caller: &Caller,
+    volume: &Doc<Volume>,
+    space: &Doc<Space>,
+    named: Option<String>,
+) -> Result<Reattach, Problem> {
+    let engine = archived(app, volume, space, named)?;
+    if volume.discard.contains(&engine) {
+        return Err(in_use(format!("{engine} is being deleted")));
+    }
     let Ok(engine) = Uuid::parse_str(&engine) else {
         return Err(Problem::not_found("archived volume", &engine));
     };
-    former_archives::check_volume(app, caller, &space, &volume.name, engine).await?;
-    let volumes_reset_at = space.volumes_reset_at;
-    tracing::info!(volume = %volume.id(), %engine, by = %caller.user, "archived volume reattached");
-    change(app, caller, &volume, move |edit| {
-        edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
-    })
-    .await
+    former_archives::check_volume(app, caller, space, &volume.name, engine).await?;
+    Ok(Reattach { engine, volumes_reset_at: space.volumes_reset_at })
 }
 
 /// Returns the volume that has an archived volume with this name on its engine, unless the name is

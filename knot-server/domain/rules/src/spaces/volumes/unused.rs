@@ -14,12 +14,12 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{change, expected_engine_id, find, in_use, is_declared};
+use super::{change, expected_engine_id, find, in_use, is_declared, reattach::choose};
 use crate::spaces::start;
 
 /// Returns whether no service uses a volume of a space, and it still has its files.
 pub fn is_unused(app: &App, volume: &Doc<Volume>) -> bool {
-    if !volume.dropped || !volume.path.is_empty() || !is_plain(volume) {
+    if !is_dropped(volume) {
         return false;
     }
     let engine = expected_engine_id(app, volume);
@@ -47,7 +47,11 @@ pub async fn reattach(
 ) -> Result<(Doc<Volume>, CausalityToken), Problem> {
     let volume = find(app, caller, key)?;
     super::refuse_if_retained(app, &volume)?;
-    let Some(space) = app.replica.get(volume.space).filter(|_| is_unused(app, &volume)) else {
+    // A restore archives an unused volume that its backup lacks.
+    let is_archived = !is_unused(app, &volume) && is_dropped(&volume) && has_archive(app, &volume);
+    let Some(space) =
+        app.replica.get(volume.space).filter(|_| is_archived || is_unused(app, &volume))
+    else {
         return Err(in_use(format!(
             "{} is in use, or has no files: name a volume that no service uses, as `knot volume ls` shows",
             volume.name
@@ -71,17 +75,38 @@ pub async fn reattach(
         );
         return Err(Problem::new(Code::NotSupported, detail));
     }
+    let archive = match is_archived {
+        true => Some(choose(app, caller, &volume, &space, None).await?),
+        false => None,
+    };
     let must_restart = space.desired == DesiredState::Running;
     if must_restart {
         permissions::check_space(caller, &space, &name, SpaceAction::Run)?;
     }
     tracing::info!(volume = %volume.id(), %to, by = %caller.user, "unused volume reattached");
-    let request = change(app, caller, &volume, move |edit| edit.set(Volume::replaces, to));
+    let request = change(app, caller, &volume, move |edit| {
+        edit.set(Volume::replaces, to);
+        if archive.is_some() {
+            edit.set(Volume::reattach, archive);
+        }
+    });
     let mut token = request.await?.token();
     if must_restart {
         token.extend(&start::restart(app, caller, &space.id().to_string()).await?.token());
     }
     Ok((volume, token))
+}
+
+fn has_archive(app: &App, volume: &Doc<Volume>) -> bool {
+    app.replica
+        .all_records::<VolumeStatus>(volume.id())
+        .iter()
+        .any(|(_, one)| !one.archived.is_empty())
+}
+
+/// Returns whether a plain volume has no mount point.
+fn is_dropped(volume: &Doc<Volume>) -> bool {
+    volume.dropped && volume.path.is_empty() && is_plain(volume)
 }
 
 /// Returns whether a volume is declared, and is not a system, a cache or the checkout.
