@@ -129,6 +129,8 @@ pub mod trial;
 pub mod usage;
 mod user;
 mod workspace;
+#[doc(hidden)]
+pub mod writers;
 
 #[doc(hidden)]
 pub use credentials::git_http;

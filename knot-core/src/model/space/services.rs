@@ -84,6 +84,9 @@ pub struct ServiceStatus {
     pub volumes: Vec<String>,
     /// The volumes that the last request has emptied, each with the volume that has its former files.
     pub emptied: BTreeMap<String, String>,
+    /// Like `emptied`, but noted before the emptying. After a crash, each volume that exists by that name is the proof.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub to_empty: BTreeMap<String, String>,
     /// Why the home has not done all that the last request has asked for.
     pub refusal: Option<String>,
     /// Which services have lost their files outside volumes through the last request, as a message.

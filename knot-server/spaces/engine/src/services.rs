@@ -145,6 +145,19 @@ pub trait Services: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Describes a process of a running instance that keeps a file in one of these directories open for writing.
+    ///
+    /// # Errors
+    /// The engine fails.
+    #[doc(hidden)]
+    fn find_writer<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _directories: &'a [String],
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Gives host names another address, in a running instance and its services.
     ///
     /// # Errors

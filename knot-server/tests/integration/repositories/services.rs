@@ -148,7 +148,16 @@ services:
 #[ignore = "slow"]
 fn root_sees_the_new_files_of_an_emptied_volume() {
     let Some(scene) = Scene::shared() else { return };
-    empty_under_root(&scene);
+    let (space, volume) = empty_under_root(&scene);
+
+    // The backup lacks the volume that the next emptying sets aside, so the restore archives that.
+    scene.knot(&format!("backup now {space}"));
+    scene.shell(&space, &format!("echo later > /.volumes/{volume}/seed"));
+    scene.knot(&format!("space restart {space} --service db --empty-volumes"));
+    scene.knot(&format!("backup restore {space}"));
+    scene.wait_until_running(&space);
+    scene.knot(&format!("volume reattach {space}:{volume}-old-5 --to {volume}"));
+    assert_eq!(scene.shell(&space, &format!("cat /.volumes/{volume}/seed")), "later\n");
 }
 
 #[test]
@@ -180,6 +189,8 @@ fn the_home_completes_an_emptying_after_its_crash() {
     eventually("the end of the restart", || {
         (!states(&scene, &space).contains("restarting")).then_some(())
     });
+    let shown = scene.knot(&format!("space show {space}"));
+    assert!(shown.contains(&format!("{volume} was emptied")), "{shown}");
 
     scene.knot(&format!("space restart {space} --service db"));
     let read = format!("cd /.volumes/{volume}; echo new > row; ls; wget -qO- db:5432/row");
@@ -210,8 +221,8 @@ volumes: {rows: {}}
     (space, volume.trim().to_owned())
 }
 
-/// Empties a volume that the image fills, twice, and gets the first files back.
-fn empty_under_root(scene: &Scene) {
+/// Empties a volume that the image fills, twice, and gets the first files back. Returns the space and the volume.
+fn empty_under_root(scene: &Scene) -> (String, String) {
     let (space, volume) = space_with_rows(scene);
     let in_volume = |script: &str| scene.shell(&space, &format!("cd /.volumes/{volume}; {script}"));
     for round in ["first", "second"] {
@@ -222,6 +233,13 @@ fn empty_under_root(scene: &Scene) {
         assert_eq!(in_volume("ls; cat seed starts"), "seed\nstarts\n1\nstart\n");
         assert_eq!(in_volume("echo new > row; wget -qO- db:5432/row"), "new\n");
     }
+
+    in_volume("exec 3>> row; setsid sleep 999 >/dev/null 2>&1 & echo $! > /tmp/writer");
+    let mut refused =
+        scene.command(&["space", "restart", &space, "--service", "db", "--empty-volumes"]);
+    let refusal = String::from_utf8(refused.output().unwrap().stderr).unwrap();
+    assert!(refusal.contains(&format!("(sleep) is writing /.volumes/{volume}/row")), "{refusal}");
+    assert_eq!(in_volume("kill $(cat /tmp/writer); cat row"), "new\n");
 
     // Each write during an emptying is in the old volume or in the new one.
     in_volume(
@@ -239,6 +257,7 @@ fn empty_under_root(scene: &Scene) {
     );
     numbers.sort_unstable();
     assert!(numbers.len() > 1 && numbers.iter().copied().eq(1..=numbers.len()), "{numbers:?}");
+    (space, volume)
 }
 
 #[test]

@@ -10,7 +10,7 @@ use bollard::models::ContainerSummaryStateEnum;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use knot_core::agent::{
     system::MEASURE,
-    workspace::{DEPENDENCIES_PATH, ServicePorts},
+    workspace::{DEPENDENCIES_PATH, FIND_WRITER, ServicePorts},
 };
 use knot_engine::{
     CommandStream, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Mount,
@@ -183,6 +183,18 @@ impl Services for Docker {
         names: &'a [String],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.name_itself(instance, names))
+    }
+
+    fn find_writer<'a>(
+        &'a self,
+        instance: &'a Instance,
+        directories: &'a [String],
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(self.ask("look for open files", move |client| async move {
+            let command = [&[AGENT_PATH, FIND_WRITER].map(str::to_owned), directories].concat();
+            let output = self.run_as_root(&client, &instance.id.0, &command, CHECK_TIMEOUT).await?;
+            Ok(output.map_err(std::io::Error::other)?.lines().next().map(str::to_owned))
+        }))
     }
 
     fn set_hosts<'a>(

@@ -177,13 +177,18 @@ impl Prepared<'_> {
     /// Completes the copy, lets the document lead to the substitute, and gives the volume the files of that.
     async fn exchange(&self) -> Result<Option<String>, Failure> {
         let Self { emptying, own, copy, substitute, word, .. } = self;
-        let Storage { context, space, .. } = emptying.storage;
+        let Storage { context, space, driver, .. } = emptying.storage;
         let (_, inexact) = self.transfer(own, copy, &self.known, true).await.map_err(not_copied)?;
         if let Some(problem) = inexact.first() {
             return Err(not_copied(Failure(shorten(&problem.to_string()))));
         }
-        let aside =
-            aside::replace(context, space, emptying.volume, copy.id, substitute.id, word).await?;
+        let aside = match *word == aside::REST && aside::is_empty(&**driver, copy.id).await {
+            true => None,
+            false => {
+                aside::replace(context, space, emptying.volume, copy.id, substitute.id, word)
+                    .await?
+            }
+        };
         self.transfer(substitute, own, &[], true).await?;
         Ok(aside)
     }

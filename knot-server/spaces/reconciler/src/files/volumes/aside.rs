@@ -23,7 +23,7 @@ use crate::{
 /// Maximum length of the part of a new name that comes from the old one.
 const MAX_STEM_LEN: usize = 52;
 /// The word in the name of a volume with replaced files.
-pub(in crate::files) const OLD: &str = "old";
+pub(crate) const OLD: &str = "old";
 /// The word in the name of a volume with the files that an interrupted deletion has left.
 pub(in crate::files) const REST: &str = "rest";
 
@@ -109,13 +109,20 @@ pub(crate) async fn reattach(
         let aside = exchange(context, space, &target, replaced, engine, OLD, batch).await?;
         release(context, source.id()).await?;
         if let Some(aside) = aside.filter(|_| !target.keep)
-            && let Some(images) = driver.images()
-            && images.is_volume_empty(replaced).await.unwrap_or(false)
+            && is_empty(driver, replaced).await
         {
             discard_declared(context, Volume::id_of(space.id(), &aside), replaced).await?;
         }
     }
     Ok(())
+}
+
+/// Returns whether the engine is sure that a volume has nothing.
+pub(in crate::files) async fn is_empty(driver: &dyn Driver, engine: Uuid) -> bool {
+    match driver.images() {
+        Some(images) => images.is_volume_empty(engine).await.unwrap_or(false),
+        None => false,
+    }
 }
 
 /// Removes the ids that another volume of its space has by now from this server's record of a volume. Users could
@@ -221,12 +228,17 @@ async fn hold(context: &Context, id: Id<Volume>, engine: Uuid) -> Result<(), Edi
     change(context, id, held).await
 }
 
-/// Returns a name for the former files of a volume. No volume of the space has had it.
-fn free_name(context: &Context, space: Id<Space>, name: &str, word: &str) -> String {
+/// Returns a name for the former files of a volume. No volume of the space has had it, or has a higher number.
+pub(crate) fn free_name(context: &Context, space: Id<Space>, name: &str, word: &str) -> String {
     let is_taken = |name: &str| {
         let id = Volume::id_of(space, name);
         context.replica.get(id).is_some() || context.replica.tombstone(id).is_some()
     };
-    let mut names = (1..=u32::MAX).map(|number| format!("{name:.MAX_STEM_LEN$}-{word}-{number}"));
+    let stem = format!("{name:.MAX_STEM_LEN$}-{word}-");
+    let all = volumes_of(&context.replica, space);
+    let highest =
+        all.iter().filter_map(|one| one.name.strip_prefix(&stem)?.parse::<u16>().ok()).max();
+    let mut names =
+        (highest.map_or(1, u32::from)..=u32::MAX).map(|number| format!("{stem}{number}"));
     names.find(|name| !is_taken(name)).unwrap_or_default()
 }

@@ -109,6 +109,9 @@ async fn keep(
     if listed.is_some_and(|all| all.iter().all(|one| one.id != engine)) {
         return Ok(true);
     }
+    if aside::is_empty(driver, engine).await {
+        return Ok(driver.remove_volume(engine).await.is_ok());
+    }
     let space = context.replica.get(volume.space);
     if let Some(space) = space.filter(|one| one.placement.server == context.me) {
         aside::keep_rest(context, &space, volume, engine).await?;

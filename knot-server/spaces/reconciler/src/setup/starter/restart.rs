@@ -107,6 +107,8 @@ impl<'a> Restarter<'a> {
             }
         }
         let interrupted = self.interrupted(&startup);
+        let to_empty =
+            self.names_for_old_files(emptied.iter().filter(|one| !interrupted.contains(one)));
         if startup.has_any(&startup.group_of(name, &emptied), &interrupted) {
             emptied.extend(interrupted);
         }
@@ -120,6 +122,10 @@ impl<'a> Restarter<'a> {
             refuse(why);
             return Ok(outcome());
         }
+        if let Some(why) = self.writer_of(engine, &startup, &emptied).await {
+            refuse(given_secrets::mask(context, space.id(), status.generation).text(&why));
+            return Ok(outcome());
+        }
         let prepared = prepare(startup.inputs.revision.clone()).await;
         let renewed = prepared.and_then(|(template, plain)| {
             let setup = Setup::new(context, space, &template, self.driver, plain);
@@ -130,8 +136,12 @@ impl<'a> Restarter<'a> {
             return Ok(outcome());
         }
         for one in &group {
-            reporter.update_service(one, |own| own.phase = ServicePhase::Restarting);
+            reporter.update_service(one, |own| {
+                own.phase = ServicePhase::Restarting;
+                own.to_empty.clear();
+            });
         }
+        reporter.update_service(name, |own| own.to_empty = to_empty);
         reporter.update(|all| all.home_problems.retain(|one| !group.contains(&one.subject)));
         record::write(context, space.id(), Event::SetUp(reporter.status())).await?;
 
@@ -235,13 +245,24 @@ impl<'a> Restarter<'a> {
 
     /// Records a restart that the end of the server's process has cut short. Only a deletion of files continues unasked.
     pub(crate) async fn give_up(self, name: &str) -> Result<(), EditError> {
-        let (why, advice) = match self.resume_emptying(name).await {
-            Ok(()) => (String::new(), None),
-            Err(Failure(why)) => (format!(": {why}"), Some(RESTART_SPACE.to_owned())),
-        };
+        let resumed = self.resume_emptying(name).await;
         let reporter = self.reporter();
+        let outcome = self.settle_emptying(&reporter, name);
+        let again = format!(
+            "start it with `knot space restart {} --service {name}`",
+            reporter.space_name()
+        );
+        let (why, advice) = match resumed {
+            Ok(()) => (outcome, again),
+            Err(Failure(why)) => (format!("{outcome}; {why}"), RESTART_SPACE.to_owned()),
+        };
         reporter.update_service(name, |own| own.phase = ServicePhase::Settled);
-        record_failure(&reporter, name, &format!("was interrupted in its restart{why}"), advice);
+        record_failure(
+            &reporter,
+            name,
+            &format!("was interrupted in its restart{why}"),
+            Some(advice),
+        );
         let space = Id::from_uuid(self.instance.labels.space);
         record::write(self.context, space, Event::SetUp(reporter.status())).await
     }

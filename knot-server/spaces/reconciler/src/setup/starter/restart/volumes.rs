@@ -1,6 +1,6 @@
 //! Empties the volumes of services that a restart has stopped.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt as _;
 use knot_core::{
@@ -16,6 +16,7 @@ use crate::{
     files::{
         Storage,
         emptying::{Emptying, is_interrupted},
+        volumes::{OTHER_VOLUMES, aside},
     },
     setup::{reporter::Reporter, starter::Startup},
 };
@@ -35,6 +36,62 @@ impl Restarter<'_> {
             all.extend(startup.volumes_of(spec).filter(is_affected).cloned());
         }
         all
+    }
+
+    /// Returns why these volumes must not be emptied, if a program of the space would go on writing to a deleted file.
+    pub(super) async fn writer_of(
+        self,
+        engine: &dyn Services,
+        startup: &Startup,
+        mounts: &[Mount],
+    ) -> Option<String> {
+        let names = mounts
+            .iter()
+            .map(|mount| &mount.volume.name)
+            .filter(|name| startup.mounted.contains_key(*name));
+        let directories = Vec::from_iter(names.map(|name| format!("{OTHER_VOLUMES}/{name}")));
+        if directories.is_empty() {
+            return None;
+        }
+        match engine.find_writer(self.instance, &directories).await {
+            Ok(found) => Some(format!(
+                "nothing was emptied, because the space's {}; end it, and try again",
+                found?
+            )),
+            Err(error) => Some(format!("nothing was emptied: {error}; try again")),
+        }
+    }
+
+    /// Returns the volume of each mount, with the name that an emptying would give its files.
+    pub(super) fn names_for_old_files<'m>(
+        self,
+        mounts: impl Iterator<Item = &'m Mount>,
+    ) -> BTreeMap<String, String> {
+        let space = Id::<Space>::from_uuid(self.instance.labels.space);
+        let names = mounts.map(|mount| &mount.volume.name);
+        names
+            .map(|name| (name.clone(), aside::free_name(self.context, space, name, aside::OLD)))
+            .collect()
+    }
+
+    /// Records which volumes an interrupted restart has emptied, and returns that as a part of a message.
+    pub(super) fn settle_emptying(self, reporter: &Reporter<'_>, service: &str) -> String {
+        let (space, shown) =
+            (Id::<Space>::from_uuid(self.instance.labels.space), reporter.space_name());
+        let mut message = String::new();
+        reporter.update_service(service, |own| {
+            for (volume, old) in std::mem::take(&mut own.to_empty) {
+                if self.context.replica.get(Volume::id_of(space, &old)).is_none() {
+                    message += &format!("; {volume} was not emptied");
+                    continue;
+                }
+                message += &format!(
+                    "; {volume} was emptied (to undo that, run `knot volume reattach {shown}:{old} --to {volume}`)"
+                );
+                own.emptied.insert(volume, old);
+            }
+        });
+        message
     }
 
     /// Empties the volumes of these mounts, or completes their interrupted emptying. Records the old files of each for a
