@@ -100,11 +100,14 @@ pub(crate) async fn request_restart(
             let now = read_space(client, &before.id).await;
             let code = failure.code().to_owned();
             let hints = match now {
+                // After an interrupted restart, the home says that itself.
+                Ok(_) if failure.to_string().contains("to undo that") => Vec::new(),
                 Ok(now) if now.value.generation == before.generation => {
                     consequences(&now.value, service)
                 }
                 _ if empty_volumes => vec![format!(
-                    "if a volume was emptied, `knot space show {}` says how to undo that",
+                    "if a volume was emptied, the `-old-` volume with the highest number has its files, and \
+                     `knot space show {}` says how to get them back",
                     before.name
                 )],
                 _ => Vec::new(),

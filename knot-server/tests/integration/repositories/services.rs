@@ -237,9 +237,17 @@ fn empty_under_root(scene: &Scene) -> (String, String) {
     in_volume("exec 3>> row; setsid sleep 999 >/dev/null 2>&1 & echo $! > /tmp/writer");
     let mut refused =
         scene.command(&["space", "restart", &space, "--service", "db", "--empty-volumes"]);
-    let refusal = String::from_utf8(refused.output().unwrap().stderr).unwrap();
-    assert!(refusal.contains(&format!("(sleep) is writing /.volumes/{volume}/row")), "{refusal}");
-    assert_eq!(in_volume("kill $(cat /tmp/writer); cat row"), "new\n");
+    let mut assert_refused = |words: &str| {
+        let refusal = String::from_utf8(refused.output().unwrap().stderr).unwrap();
+        assert_has(refusal, &[words, &format!("(sleep) is writing /.volumes/{volume}/row")]);
+        assert_eq!(in_volume("kill $(cat /tmp/writer); cat row"), "new\n");
+    };
+    assert_refused("nothing was emptied");
+    // This one opens the file once the service has stopped.
+    in_volume(
+        "setsid sh -c 'until grep -q ^255.*db /etc/hosts; do usleep 20000; done; exec sleep 999 3>> row' >/dev/null 2>&1 & echo $! > /tmp/writer",
+    );
+    assert_refused("emptying its volumes failed");
 
     // Each write during an emptying is in the old volume or in the new one.
     in_volume(

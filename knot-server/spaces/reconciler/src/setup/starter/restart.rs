@@ -122,8 +122,11 @@ impl<'a> Restarter<'a> {
             refuse(why);
             return Ok(outcome());
         }
-        if let Some(why) = self.writer_of(engine, &startup, &emptied).await {
-            refuse(given_secrets::mask(context, space.id(), status.generation).text(&why));
+        let masked =
+            |why: &str| given_secrets::mask(context, space.id(), status.generation).text(why);
+        let names = Vec::from_iter(emptied.iter().map(|mount| &mount.volume.name));
+        if let Err(Failure(why)) = self.check_writers(engine, &startup, &names).await {
+            refuse(format!("nothing was emptied: {}", masked(&why)));
             return Ok(outcome());
         }
         let prepared = prepare(startup.inputs.revision.clone()).await;
@@ -132,7 +135,7 @@ impl<'a> Restarter<'a> {
             setup.renew(&mut startup, &group, &reporter)
         });
         if let Err(Failure(why)) = renewed {
-            refuse(given_secrets::mask(context, space.id(), status.generation).text(&why));
+            refuse(masked(&why));
             return Ok(outcome());
         }
         for one in &group {
@@ -166,7 +169,7 @@ impl<'a> Restarter<'a> {
                 let advice = Some(RESTART_SPACE.to_owned());
                 return Ok(fail_all(format!("was not started: {why}"), advice));
             }
-            refuse(format!("emptying its volumes failed: {why}"));
+            refuse(format!("emptying its volumes failed: {}", masked(&why)));
         }
         let has_emptied = !emptied.is_empty() && files::exchanges(context, space.id()) != exchanges;
         // The documents know each exchange of files, also one that a crash has interrupted.

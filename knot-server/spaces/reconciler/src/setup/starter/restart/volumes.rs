@@ -38,28 +38,21 @@ impl Restarter<'_> {
         all
     }
 
-    /// Returns why these volumes must not be emptied, if a program of the space would go on writing to a deleted file.
-    pub(super) async fn writer_of(
+    /// Fails if a program of the space would go on writing to a deleted file of one of these volumes.
+    pub(super) async fn check_writers(
         self,
         engine: &dyn Services,
         startup: &Startup,
-        mounts: &[Mount],
-    ) -> Option<String> {
-        let names = mounts
-            .iter()
-            .map(|mount| &mount.volume.name)
-            .filter(|name| startup.mounted.contains_key(*name));
-        let directories = Vec::from_iter(names.map(|name| format!("{OTHER_VOLUMES}/{name}")));
-        if directories.is_empty() {
-            return None;
+        volumes: &[&String],
+    ) -> Result<(), Failure> {
+        let mounted = volumes.iter().filter(|name| startup.mounted.contains_key(**name));
+        let directories = Vec::from_iter(mounted.map(|name| format!("{OTHER_VOLUMES}/{name}")));
+        if !directories.is_empty()
+            && let Some(writer) = engine.find_writer(self.instance, &directories).await?
+        {
+            return Err(Failure(format!("the space's {writer}; end it, and try again")));
         }
-        match engine.find_writer(self.instance, &directories).await {
-            Ok(found) => Some(format!(
-                "nothing was emptied, because the space's {}; end it, and try again",
-                found?
-            )),
-            Err(error) => Some(format!("nothing was emptied: {error}; try again")),
-        }
+        Ok(())
     }
 
     /// Returns the volume of each mount, with the name that an emptying would give its files.
@@ -121,6 +114,8 @@ impl Restarter<'_> {
                 Some(_) => {
                     let images = startup.images_of(name);
                     let prepared = emptying.prepare(engine, &images).boxed().await?;
+                    // One may have begun during the copy.
+                    self.check_writers(engine, startup, &[name]).await?;
                     let guard = cancellation.lock().await;
                     (prepared.finish().boxed().await?, Some(guard))
                 }
