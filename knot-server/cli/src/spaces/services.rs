@@ -100,8 +100,6 @@ pub(crate) async fn request_restart(
             let now = read_space(client, &before.id).await;
             let code = failure.code().to_owned();
             let hints = match now {
-                // After an interrupted restart, the home says that itself.
-                Ok(_) if failure.to_string().contains("to undo that") => Vec::new(),
                 Ok(now) if now.value.generation == before.generation => {
                     consequences(&now.value, service)
                 }

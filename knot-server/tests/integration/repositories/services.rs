@@ -189,8 +189,11 @@ fn the_home_completes_an_emptying_after_its_crash() {
     eventually("the end of the restart", || {
         (!states(&scene, &space).contains("restarting")).then_some(())
     });
-    let shown = scene.knot(&format!("space show {space}"));
-    assert!(shown.contains(&format!("{volume} was emptied")), "{shown}");
+    let undo = format!("knot volume reattach {space}:{volume}-old-1 --to {volume}");
+    let shown = eventually("the way back", || {
+        Some(scene.knot(&format!("space show {space}"))).filter(|shown| shown.contains(&undo))
+    });
+    assert_has(shown, &[&format!("{volume} was emptied, and {volume}-old-1 has its files")]);
 
     scene.knot(&format!("space restart {space} --service db"));
     let read = format!("cd /.volumes/{volume}; echo new > row; ls; wget -qO- db:5432/row");

@@ -69,8 +69,7 @@ impl Restarter<'_> {
 
     /// Records which volumes an interrupted restart has emptied, and returns that as a part of a message.
     pub(super) fn settle_emptying(self, reporter: &Reporter<'_>, service: &str) -> String {
-        let (space, shown) =
-            (Id::<Space>::from_uuid(self.instance.labels.space), reporter.space_name());
+        let space = Id::<Space>::from_uuid(self.instance.labels.space);
         let mut message = String::new();
         reporter.update_service(service, |own| {
             for (volume, old) in std::mem::take(&mut own.to_empty) {
@@ -78,9 +77,7 @@ impl Restarter<'_> {
                     message += &format!("; {volume} was not emptied");
                     continue;
                 }
-                message += &format!(
-                    "; {volume} was emptied (to undo that, run `knot volume reattach {shown}:{old} --to {volume}`)"
-                );
+                message += &format!("; {volume} was emptied, and {old} has its files");
                 own.emptied.insert(volume, old);
             }
         });
