@@ -169,7 +169,7 @@ async fn converse(mut stream: TcpStream, sources: Arc<Sources>) {
 }
 
 impl Sources {
-    /// Returns `None` for a message that is no query.
+    /// Returns `None` if the message is not a query.
     async fn answer(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let request = answers::request(query)?;
         // For each query, because services change their addresses.

@@ -16,7 +16,7 @@ use tokio::{
 
 /// Maximum size of a message over UDP, in bytes. Programs announce 4,096 at most.
 pub(super) const MAX_DATAGRAM: usize = 4_096;
-/// How long to wait for a server before the next one is asked too.
+/// How long to wait for a server before also asking the next one.
 const HEAD_START: Duration = Duration::from_secs(1);
 /// How long a server may take. C libraries wait as long by default.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(5);

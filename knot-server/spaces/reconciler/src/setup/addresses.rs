@@ -74,7 +74,7 @@ pub(super) struct Addresses {
     pub(super) declared: BTreeMap<String, BTreeMap<u16, String>>,
     /// The host names for which the engine's name server returns the address of the space.
     pub(super) own_names: BTreeSet<String>,
-    /// The [owners](Self::address_owner) of the addresses of a Compose project at which no container declares port 53.
+    /// The [owners](Self::address_owner) of a Compose project's addresses where no container declares port 53.
     free_for_name_server: BTreeSet<String>,
     pub(super) omissions: Vec<Omission>,
     /// The host names that mean the space's address in its network, and not loopback.

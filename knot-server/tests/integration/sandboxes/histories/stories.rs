@@ -1,4 +1,4 @@
-//! What a review shows and names after particular histories, of a running and of a stopped space.
+//! The review of a running and of a stopped space after particular histories.
 
 use knot_api::review::{ProposedBranch, Review};
 use knot_core::model::{SpaceStatus, WorkspaceStatus};

@@ -23,7 +23,7 @@ pub(super) async fn while_paused<T, F: Future<Output = Result<(), Error>>>(
     }
 }
 
-/// Returns why there is no further renewal.
+/// Returns why the renewals have ended.
 async fn renew<F: Future<Output = Result<(), Error>>>(pause: impl Fn() -> F) -> String {
     for _ in 0..MAX_RENEWALS {
         sleep(RENEWAL).await;

@@ -38,7 +38,7 @@ impl Restarter<'_> {
         all
     }
 
-    /// Fails if a program of the space would go on writing to a deleted file of one of these volumes.
+    /// Fails if a program of the space would continue to write to a deleted file of one of these volumes.
     pub(super) async fn check_writers(
         self,
         engine: &dyn Services,
