@@ -14,7 +14,10 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{change, expected_engine_id, find, in_use, is_declared, reattach::choose};
+use super::{
+    archived::{choose, has_archive},
+    change, expected_engine_id, find, in_use, is_declared,
+};
 use crate::spaces::start;
 
 /// Returns whether no service uses a volume of a space, and it still has its files.
@@ -48,7 +51,8 @@ pub async fn reattach(
     let volume = find(app, caller, key)?;
     super::refuse_if_retained(app, &volume)?;
     // A restore archives an unused volume that its backup lacks.
-    let is_archived = !is_unused(app, &volume) && is_dropped(&volume) && has_archive(app, &volume);
+    let is_archived =
+        !is_unused(app, &volume) && is_dropped(&volume) && has_archive(app, volume.id());
     let Some(space) =
         app.replica.get(volume.space).filter(|_| is_archived || is_unused(app, &volume))
     else {
@@ -95,13 +99,6 @@ pub async fn reattach(
         token.extend(&start::restart(app, caller, &space.id().to_string()).await?.token());
     }
     Ok((volume, token))
-}
-
-fn has_archive(app: &App, volume: &Doc<Volume>) -> bool {
-    app.replica
-        .all_records::<VolumeStatus>(volume.id())
-        .iter()
-        .any(|(_, one)| !one.archived.is_empty())
 }
 
 /// Returns whether a plain volume has no mount point.
