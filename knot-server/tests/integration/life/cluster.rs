@@ -28,6 +28,8 @@ use tempfile::TempDir;
 use super::engine::Belongings;
 
 pub(crate) const SERVERS: [&str; 3] = ["alpha", "beta", "gamma"];
+/// The stack of each thread, as in `knot-server`. Without optimisation, a start on Docker overflows the default.
+const STACK_SIZE: usize = 8 << 20;
 
 /// Polls `attempt` until it succeeds. Returns its last error if that takes too long.
 pub(crate) async fn until<T>(
@@ -85,10 +87,12 @@ impl Server {
         let run = move || {
             clock.apply_to_this_thread();
             let mut runtime = tokio::runtime::Builder::new_multi_thread();
-            runtime.worker_threads(2).on_thread_start(move || clock.apply_to_this_thread());
+            runtime.worker_threads(2).thread_stack_size(STACK_SIZE);
+            runtime.on_thread_start(move || clock.apply_to_this_thread());
             runtime.enable_all().build().unwrap().block_on(Box::pin(node::run(&config, &requests)))
         };
-        self.running = Some((stop, thread::Builder::new().stack_size(8 << 20).spawn(run).unwrap()));
+        self.running =
+            Some((stop, thread::Builder::new().stack_size(STACK_SIZE).spawn(run).unwrap()));
     }
 
     pub(crate) async fn start(&mut self) {
