@@ -189,7 +189,8 @@ fn the_home_completes_an_emptying_after_its_crash() {
     eventually("the end of the restart", || {
         (!states(&scene, &space).contains("restarting")).then_some(())
     });
-    let undo = format!(":{volume}-old-1 --to {volume}`");
+    let name = scene.space(&space)["name"].as_str().unwrap().to_owned();
+    let undo = format!("knot volume reattach {name}:{volume}-old-1 --to {volume}");
     let shown = eventually("the way back", || {
         Some(scene.knot(&format!("space show {space}"))).filter(|shown| shown.contains(&undo))
     });
