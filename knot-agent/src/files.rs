@@ -49,7 +49,6 @@ impl Trees {
     }
 
     /// Sets the clock that decides whether a change of a volume is too recent for a stamp.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_clock(self, clock: fn() -> Timestamp) -> Self {
         Self { clock: Some(clock), ..self }

@@ -46,10 +46,8 @@ pub mod activity;
 pub mod addresses;
 mod advice;
 pub mod agent;
-#[doc(hidden)]
 pub mod attendant;
 mod authorities;
-#[doc(hidden)]
 pub mod bind_volume;
 mod builder;
 pub mod checks;
@@ -58,7 +56,6 @@ mod compat;
 mod credentials;
 mod detached;
 mod disk;
-#[doc(hidden)]
 pub mod disk_usage;
 pub mod dns;
 mod editor;
@@ -68,17 +65,12 @@ mod etc_environment;
 mod family;
 pub mod files;
 pub mod forwards;
-#[doc(hidden)]
 pub mod gate;
 pub mod git_credential;
-#[doc(hidden)]
 pub mod git_ssh;
 pub mod helper;
-#[doc(hidden)]
 pub mod hosts;
-#[doc(hidden)]
 pub mod image_files;
-#[doc(hidden)]
 pub mod inside;
 pub mod interpreter;
 mod java;
@@ -89,7 +81,6 @@ mod listeners;
 pub mod log_receiver;
 pub mod modes;
 pub mod monitor;
-#[doc(hidden)]
 pub mod name_server;
 mod neighbours;
 mod open_files;
@@ -107,7 +98,6 @@ mod reception;
 mod revocation;
 pub mod script;
 mod server_links;
-#[doc(hidden)]
 pub mod service_start;
 pub mod session_leader;
 pub mod sessions;
@@ -117,20 +107,15 @@ pub mod stop;
 mod stop_signals;
 mod stop_warning;
 mod stream;
-#[doc(hidden)]
 pub mod supervisor;
-#[doc(hidden)]
 pub mod system;
 mod temporary;
 mod time_zone;
 mod tree;
-#[doc(hidden)]
 pub mod trial;
 pub mod usage;
 mod user;
 mod workspace;
-#[doc(hidden)]
 pub mod writers;
 
-#[doc(hidden)]
 pub use credentials::git_http;

@@ -30,7 +30,6 @@ use crate::{
 };
 
 /// The first argument with which the agent only checks a port of a service. The probe follows.
-#[doc(hidden)]
 pub const ARGUMENT: &str = "probe";
 /// How long such a check may take.
 const SERVICE_LIMIT: Duration = Duration::from_secs(5);
@@ -40,7 +39,6 @@ const LOOPBACK: [&str; 2] = ["127.0.0.1", "::1"];
 const MAX_STATUS_LINE_LEN: usize = 1_024;
 
 /// Runs the probe of a port that is in the arguments, and prints the result.
-#[doc(hidden)]
 pub fn check_service(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let probe = arguments.next().and_then(|text| text.to_str()?.parse::<Probe>().ok());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

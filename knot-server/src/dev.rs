@@ -57,7 +57,6 @@ pub struct Options {
 }
 
 /// The options of `knot-server dev` that open a repository.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct RepositoryOptions {
     /// Allow repositories, add the editor, open this git repository in a space, and print its link
@@ -220,7 +219,6 @@ pub async fn run_with(
 }
 
 /// Like [`run_with`]. If the options name a repository, the output ends with a link to its space.
-#[doc(hidden)]
 pub async fn run_with_repository(
     options: Options,
     cluster: ClusterOptions,

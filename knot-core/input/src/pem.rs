@@ -124,7 +124,6 @@ pub fn expiry(certificate: &[u8]) -> Option<String> {
 }
 
 /// Like [`expiry`], for the beginning of the validity.
-#[doc(hidden)]
 pub fn beginning(certificate: &[u8]) -> Option<String> {
     time(validity(certificate)?)
 }

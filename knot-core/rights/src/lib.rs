@@ -55,7 +55,6 @@ pub struct Rights {
     always: Permissions,
     /// Permissions from all roles.
     with_second_factor: Permissions,
-    #[doc(hidden)]
     pub groups: BTreeSet<Id<Group>>,
 }
 

@@ -112,7 +112,6 @@ impl Permissions {
         Self(self.0 | other.0)
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn limited_to(self, other: Self) -> Self {
         Self(self.0 & other.0)

@@ -113,7 +113,6 @@ impl StoreUrl {
     }
 
     /// Returns the files with the CAs and with the client's certificate, if TLS uses them.
-    #[doc(hidden)]
     pub fn certificate_files(&self) -> [Option<PathBuf>; 2] {
         let Options { tls, ca_file, cert_file, .. } = &self.options;
         [ca_file, cert_file].map(|file| file.clone().filter(|_| *tls != Some(false)))

@@ -32,7 +32,6 @@ enum State {
 }
 
 /// Returns a whole text with no escape sequences but those of colours, which end with it.
-#[doc(hidden)]
 pub fn with_colours_only(text: &[u8]) -> String {
     let mut filter = ColoursOnly::default();
     filter.feed(text) + &filter.finish()

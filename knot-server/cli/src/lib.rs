@@ -16,7 +16,6 @@ use self::context::Context;
 use self::failure::Failure;
 
 // First, so that its macros replace those of the standard library in all other modules.
-#[doc(hidden)]
 #[macro_use]
 pub mod printing;
 
@@ -41,7 +40,6 @@ mod copies;
 mod cp;
 mod create;
 mod credentials;
-#[doc(hidden)]
 pub mod describe;
 mod diagnostics;
 mod download;
@@ -54,7 +52,6 @@ mod exec;
 mod exit_status;
 mod failure;
 mod groups;
-#[doc(hidden)]
 pub mod help;
 mod host_policy;
 mod input;
@@ -98,16 +95,13 @@ mod undelete;
 mod update;
 mod users;
 mod variables;
-#[doc(hidden)]
 pub mod version;
 mod volumes;
 mod wait;
 mod websocket;
 mod write_policy;
 
-#[doc(hidden)]
 pub use arguments::{HELP, definition};
-#[doc(hidden)]
 pub use colours_only::with_colours_only;
 pub use text::plain_table;
 

@@ -30,14 +30,12 @@ pub fn stdout_error() -> Option<&'static io::Error> {
 }
 
 /// Like `std::print!`, but does not panic.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! print {
     ($($text:tt)+) => { $crate::printing::to_stdout(format_args!($($text)+)) };
 }
 
 /// Like `std::println!`, but does not panic.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! println {
     () => { $crate::printing::to_stdout(format_args!("\n")) };
@@ -45,14 +43,12 @@ macro_rules! println {
 }
 
 /// Like `std::eprint!`, but does not panic.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! eprint {
     ($($text:tt)+) => { $crate::printing::to_stderr(format_args!($($text)+)) };
 }
 
 /// Like `std::eprintln!`, but does not panic.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! eprintln {
     () => { $crate::printing::to_stderr(format_args!("\n")) };

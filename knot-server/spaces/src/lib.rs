@@ -134,7 +134,6 @@ pub mod resolved_template {
         ResolvedTemplate, accepts, resolve, variable, variables_token,
     };
 
-    #[doc(hidden)]
     pub use knot_facts::resolved_template::obstacle;
 }
 

@@ -117,7 +117,6 @@ impl Log {
     ///
     /// If the database fails or stalls, the entry goes to the server's log, since the request is done already. It
     /// also waits in memory until the database works again.
-    #[doc(hidden)]
     pub async fn record(&self, entry: ActivityEntry) {
         let entry = self.as_own(entry);
         let entry = match entry.outcome {
@@ -173,7 +172,6 @@ impl Log {
     }
 
     /// Returns the newest entries that a filter selects, newest first, from `before` on.
-    #[doc(hidden)]
     pub async fn newest(
         &self,
         filter: Filter,
@@ -185,7 +183,6 @@ impl Log {
     }
 
     /// Returns the entries that arrived after a cursor, as far as a filter selects them.
-    #[doc(hidden)]
     pub async fn after(&self, filter: Filter, cursor: String, limit: usize) -> Result<Page, Error> {
         self.flush().await;
         self.with_store(move |store| store.after(&filter, &cursor, limit)).await

@@ -290,7 +290,6 @@ impl Config {
     }
 
     /// Returns whether ports of spaces have a URL on this server.
-    #[doc(hidden)]
     pub fn serves_ports(&self) -> bool {
         self.ports_domain.is_some() || self.ports_url.is_some()
     }

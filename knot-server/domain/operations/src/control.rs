@@ -95,7 +95,6 @@ pub enum Request {
 impl Request {
     /// Returns the action for the activity log, and what it concerns; `None` if the request changes
     /// nothing, or is recorded before it runs.
-    #[doc(hidden)]
     pub fn action(&self) -> Option<(&'static str, &str)> {
         Some(match self {
             Self::CancelDrain => ("cancel-drain", ""),
@@ -122,7 +121,6 @@ impl Request {
     }
 
     /// Whether answering the request can take minutes.
-    #[doc(hidden)]
     pub fn is_long(&self) -> bool {
         matches!(
             self,
@@ -137,7 +135,6 @@ impl Request {
     }
 
     /// Returns the time limit for answering the request.
-    #[doc(hidden)]
     pub fn reply_timeout(&self) -> Duration {
         match self {
             Self::Drain { ssh_wait } => LONG_TIMEOUT.saturating_add(*ssh_wait),

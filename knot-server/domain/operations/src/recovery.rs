@@ -152,12 +152,10 @@ pub enum Error {
 }
 
 impl Error {
-    #[doc(hidden)]
     pub fn file(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| data::OpenError::File { path: path.to_owned(), source }.into()
     }
 
-    #[doc(hidden)]
     pub fn step(error: impl std::error::Error) -> Self {
         Self::Step(knot_core::with_causes(&error))
     }

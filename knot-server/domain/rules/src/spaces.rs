@@ -11,7 +11,6 @@ pub mod former_names;
 pub(crate) mod former_owners;
 pub mod inside;
 pub(crate) mod kept;
-#[doc(hidden)]
 pub mod lasting;
 pub mod lifecycle;
 pub mod lifetime;
@@ -28,7 +27,6 @@ pub mod recover;
 pub mod rehome;
 pub mod repository;
 pub mod resolve;
-#[doc(hidden)]
 pub mod service_commands;
 pub mod services;
 pub mod start;

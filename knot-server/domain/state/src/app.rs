@@ -93,38 +93,28 @@ pub struct App(Arc<Inner>);
 pub struct Inner {
     parts: Parts,
     pub passwords: Passwords,
-    #[doc(hidden)]
     pub limiter: Limiter,
     /// The identity providers that sign users in.
-    #[doc(hidden)]
     pub openid: OpenId,
     /// The current revision of each template.
-    #[doc(hidden)]
     pub validations: ValidationCache,
     /// Held while a handler checks that a name is free and assigns it, so that two requests to this
     /// server cannot both get the name.
-    #[doc(hidden)]
     pub names: NameLocks,
     /// Held while a handler checks a user's limits and writes what uses them. Lock it after `names`.
-    #[doc(hidden)]
     pub quotas: Keyed<Id<User>>,
     /// Held while a handler records a sign-in, since it replaces the record of the earlier ones.
     /// Contains the one-time values whose use could not be recorded.
-    #[doc(hidden)]
     pub sign_ins: Mutex<Vec<(Id<User>, UsedOnce)>>,
     /// The backups that users are reading.
-    #[doc(hidden)]
     pub open_backups: OpenBackups,
     /// The archives of the editor, if this server has a data directory.
-    #[doc(hidden)]
     pub editors: OnceLock<knot_facts::editor::Archives>,
     /// The journals of confined spaces, if this server has a data directory.
-    #[doc(hidden)]
     pub journals: OnceLock<knot_facts::journal::Journals>,
     /// Where ports of spaces are served, if this server exposes any.
     ports: OnceLock<PortSettings>,
     /// The terminals, commands and connections that run through this server.
-    #[doc(hidden)]
     pub sessions: TaskTracker,
 }
 
@@ -173,7 +163,6 @@ impl App {
 
     /// Returns the configured address of this server's pages, without a final slash. Links must not
     /// use the address in a request, whose sender could name another host.
-    #[doc(hidden)]
     pub fn address(&self) -> String {
         let server = self.replica.get(server_id(self.replica.me()));
         let address = server.map(|server| server.http.clone()).unwrap_or_default();
@@ -186,7 +175,6 @@ impl App {
     }
 
     /// Returns where ports of spaces are served, if this server exposes any.
-    #[doc(hidden)]
     pub fn ports(&self) -> Option<&PortSettings> {
         self.ports.get()
     }
@@ -199,7 +187,6 @@ impl App {
     }
 
     /// Returns whether this server can reach a server, which may be itself.
-    #[doc(hidden)]
     pub fn reachability(&self, server: ServerId) -> Reachability {
         if server == self.replica.me() {
             Reachability::Reachable

@@ -122,7 +122,6 @@ pub enum Rejection {
 
 impl Credential {
     /// Returns the name of its kind, for the activity log.
-    #[doc(hidden)]
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Session { .. } => "session",
@@ -144,7 +143,6 @@ impl Credential {
 
     /// Returns whether the user has signed in with a second factor, or had done so when creating the
     /// credential.
-    #[doc(hidden)]
     pub fn has_second_factor(&self, user: &User) -> bool {
         match self {
             Self::Session { factors, .. } => {
@@ -160,7 +158,6 @@ impl Credential {
     }
 
     /// Returns the names of the permissions for which the credential may be used; `None` for all.
-    #[doc(hidden)]
     pub fn scopes(
         &self,
         claims: Option<Claims>,
@@ -182,7 +179,6 @@ impl Credential {
     /// Returns the latest expiry of the credentials that this one creates. A token without limited
     /// scopes sets none, like a session: `knot login` uses such a token.
     /// So a user's keys outlast that sign-in.
-    #[doc(hidden)]
     pub fn inherited_expiry(
         &self,
         claims: Option<Claims>,

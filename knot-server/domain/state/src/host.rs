@@ -19,25 +19,21 @@ pub struct ParseHostError(String);
 
 impl Host {
     /// Returns the host under which users most likely reach a server with these settings.
-    #[doc(hidden)]
     pub fn for_users(http_url: Option<&str>, quic_advertise: Option<&str>) -> Option<Self> {
         let hosts = [http_url.and_then(Self::of_url), quic_advertise.and_then(Self::of_address)];
         hosts.into_iter().flatten().min_by_key(Self::is_loopback)
     }
 
     /// Returns the host of a URL, unless that is a wildcard address.
-    #[doc(hidden)]
     pub fn of_url(url: &str) -> Option<Self> {
         Url::parse(url).ok()?.host_str()?.parse().ok()
     }
 
     /// Returns the host of `HOST:PORT`, unless that is a wildcard address.
-    #[doc(hidden)]
     pub fn of_address(address: &str) -> Option<Self> {
         Self::of_url(&format!("https://{address}"))
     }
 
-    #[doc(hidden)]
     pub fn is_loopback(&self) -> bool {
         match &self.0 {
             url::Host::Domain(name) => name == "localhost" || name.ends_with(".localhost"),
@@ -47,7 +43,6 @@ impl Host {
     }
 
     /// Returns the part of a name before its first dot; `None` for an IP address.
-    #[doc(hidden)]
     pub fn first_label(&self) -> Option<&str> {
         match &self.0 {
             url::Host::Domain(name) => name.split('.').next(),

@@ -227,7 +227,6 @@ impl Problem {
     }
 
     /// Names the invalid field of the body, so that forms show the problem next to it.
-    #[doc(hidden)]
     pub fn of_field(self, field: impl Into<String>) -> Self {
         Self { field: Some(field.into()), ..self }
     }
@@ -252,7 +251,6 @@ impl Problem {
     }
 
     /// Returns the problem for a request that needs data that this server lacks.
-    #[doc(hidden)]
     pub fn behind(detail: impl Into<String>) -> Self {
         Self { retry_after: Some(1), ..Self::new(Code::Behind, detail) }
     }
@@ -267,7 +265,6 @@ impl Problem {
     }
 
     /// Returns the problem for a change that a stall has interrupted.
-    #[doc(hidden)]
     pub fn stalled() -> Self {
         Self::new(
             Code::StorageFailed,

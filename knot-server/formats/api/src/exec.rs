@@ -24,7 +24,6 @@ pub const ERROR_OUTPUT: u8 = 2;
 ///
 /// An editor from `git -c` or from the command's own variables still runs; one from a file of settings does not.
 /// `GIT_CONFIG_COUNT` would do that too, but would replace the space's own value.
-#[doc(hidden)]
 pub fn editors_without_terminal() -> [(&'static str, String); 3] {
     let editor = |key: &str, variable: &str| {
         format!(

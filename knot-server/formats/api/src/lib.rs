@@ -54,7 +54,6 @@ mod host_policy;
 mod keys;
 mod limits;
 mod list;
-#[doc(hidden)]
 pub mod nearest;
 mod notifications;
 mod other_copies;
@@ -64,7 +63,6 @@ mod relocation;
 mod repositories;
 pub mod review;
 // Only for knot's own crates: its form changes with them. Other programs rely on the OpenAPI description.
-#[doc(hidden)]
 pub mod routes;
 mod sandboxes;
 mod secrets;
@@ -89,7 +87,6 @@ pub const CAUSALITY_HEADER: &str = "knot-causality-token";
 
 /// The header with the receipt of a new lasting stream, which begins with the id of its space and a dot. A request
 /// with this header learns why the right to that space has ended.
-#[doc(hidden)]
 pub const RECEIPT_HEADER: &str = "knot-receipt";
 
 /// The code of the problem that a server returns if it does not hold the data of a causality token

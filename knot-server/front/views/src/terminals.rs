@@ -19,7 +19,6 @@ use tokio::time::timeout;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the path of the page with a terminal in a service. Neither a space's id nor a service's name needs escaping.
-#[doc(hidden)]
 pub fn service_page(space: &str, service: &str) -> String {
     format!("/spaces/{space}/services/{service}/terminal")
 }

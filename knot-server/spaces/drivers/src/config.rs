@@ -114,19 +114,16 @@ impl DriverConfig {
     }
 
     /// Returns the settings for a proxy and further CAs.
-    #[doc(hidden)]
     pub fn outbound(&self) -> &OutboundSettings {
         &self.outbound
     }
 
     /// Replaces the settings for a proxy and further CAs.
-    #[doc(hidden)]
     pub fn set_outbound(&mut self, outbound: OutboundSettings) {
         self.outbound = outbound;
     }
 
     /// Returns the files with the CAs and with the client's certificate for Nomad.
-    #[doc(hidden)]
     pub fn nomad_certificate_files(&self) -> [Option<PathBuf>; 2] {
         self.nomad.certificate_files()
     }
@@ -175,7 +172,6 @@ impl DriverConfig {
     }
 
     /// Creates the driver of Podman, if that platform is enabled.
-    #[doc(hidden)]
     pub fn podman(&self, owner: Owner) -> Option<Docker> {
         let EngineSection { enabled, host } = self.podman.clone();
         let podman = enabled.0.then(|| Docker::podman(owner, host, knot_agent_binary::bytes()))?;

@@ -88,7 +88,6 @@ impl OutboundSettings {
     }
 
     /// Returns the file with the further CAs.
-    #[doc(hidden)]
     pub fn ca_file(&self) -> Option<PathBuf> {
         self.ca_file.clone()
     }

@@ -6,7 +6,6 @@ use super::{Instance, Labels, Owner, Platform, StopError, VolumeError, VolumeSpe
 
 impl Owner {
     /// Checks that a volume, which `maker` created, belongs to this server's cluster.
-    #[doc(hidden)]
     pub fn check_cluster(self, volume: Uuid, maker: Option<Self>) -> Result<(), VolumeError> {
         let maker = match maker {
             Some(maker) if maker.cluster == self.cluster => return Ok(()),
@@ -19,7 +18,6 @@ impl Owner {
 
 impl Instance {
     /// Checks that what was found under this instance's id has exactly its labels.
-    #[doc(hidden)]
     pub fn expect(&self, found: Option<&Labels>) -> Result<(), StopError> {
         if found == Some(&self.labels) {
             return Ok(());
@@ -30,7 +28,6 @@ impl Instance {
 
 impl VolumeSpec {
     /// Rejects an explicit kind, for platforms that support only their default.
-    #[doc(hidden)]
     pub fn require_default_kind(&self, platform: Platform) -> Result<(), VolumeError> {
         match &self.kind {
             None => Ok(()),

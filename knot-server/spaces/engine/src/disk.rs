@@ -81,7 +81,6 @@ pub struct Capacity {
     /// The bytes that ordinary users can still fill.
     pub free: u64,
     /// The inodes.
-    #[doc(hidden)]
     pub inodes: Inodes,
 }
 
@@ -92,7 +91,6 @@ impl Capacity {
     }
 
     /// Measures the file system of a path. Returns `None` if that fails, or if it reports no size.
-    #[doc(hidden)]
     pub fn of(path: &Path) -> Option<Self> {
         let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
         let [used, free] = [disk.f_blocks.saturating_sub(disk.f_bfree), disk.f_bavail]
@@ -101,19 +99,16 @@ impl Capacity {
     }
 
     /// Returns the used and the free bytes together.
-    #[doc(hidden)]
     pub fn size(self) -> u64 {
         self.used.saturating_add(self.free)
     }
 
     /// Returns the bytes that new files can take. Without inodes, that is 0.
-    #[doc(hidden)]
     pub fn room(self) -> u64 {
         if self.inodes.are_exhausted() { 0 } else { self.free }
     }
 
     /// Returns whether the room is short for an engine.
-    #[doc(hidden)]
     pub fn is_nearly_full(self) -> bool {
         self.room() < LOW || self.room() <= self.size() / PARTS
     }

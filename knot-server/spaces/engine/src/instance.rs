@@ -29,7 +29,6 @@ pub struct Owner {
 
 impl Owner {
     /// Returns the labels of a volume that this server creates.
-    #[doc(hidden)]
     pub fn volume_labels(self, volume: Uuid) -> HashMap<String, String> {
         [
             (CLUSTER, self.cluster.to_string()),
@@ -41,7 +40,6 @@ impl Owner {
     }
 
     /// Returns the server that created a volume, if `labels` are those of the volume with this id.
-    #[doc(hidden)]
     pub fn of_volume(volume: Uuid, labels: &HashMap<String, String>) -> Option<Self> {
         let id = |key| Uuid::try_parse(labels.get(key)?).ok();
         (id(VOLUME)? == volume).then_some(Self { cluster: id(CLUSTER)?, home: id(HOME)? })
@@ -64,25 +62,21 @@ pub struct Labels {
 
 impl Labels {
     /// Returns the label filters for everything that `owner` created.
-    #[doc(hidden)]
     pub fn filters_by_owner(owner: Owner) -> [String; 2] {
         [format!("{CLUSTER}={}", owner.cluster), format!("{HOME}={}", owner.home)]
     }
 
     /// Returns the label filters for everything that any server of the cluster created for a space.
-    #[doc(hidden)]
     pub fn filters_by_space(cluster: Uuid, space: Uuid) -> [String; 2] {
         [format!("{CLUSTER}={cluster}"), format!("{SPACE}={space}")]
     }
 
     /// Returns an instance id, for platforms that have none of their own.
-    #[doc(hidden)]
     pub fn instance_id(&self) -> InstanceId {
         InstanceId(format!("{}/{}", self.space, self.generation))
     }
 
     /// Returns the labels in the form that an engine stores.
-    #[doc(hidden)]
     pub fn to_map(&self) -> HashMap<String, String> {
         [
             (CLUSTER, self.owner.cluster.to_string()),
@@ -96,7 +90,6 @@ impl Labels {
     }
 
     /// Reads labels from an engine; `None` if one is missing or invalid.
-    #[doc(hidden)]
     pub fn from_map(map: &HashMap<String, String>) -> Option<Self> {
         let id = |key| Uuid::try_parse(map.get(key)?).ok();
         Some(Self {

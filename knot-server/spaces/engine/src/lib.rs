@@ -99,13 +99,11 @@ pub trait Driver: Send + Sync {
     }
 
     /// Returns the means to reach the files of a space that cannot start, if the driver has any.
-    #[doc(hidden)]
     fn rescue(&self) -> Option<&dyn rescue::Rescue> {
         None
     }
 
     /// Returns the operations on the engine's disk, if the driver can measure it.
-    #[doc(hidden)]
     fn disk(&self) -> Option<&dyn Disk> {
         None
     }
@@ -136,13 +134,11 @@ pub trait Driver: Send + Sync {
     ///
     /// # Errors
     /// The trial did not finish, which says nothing about its checks.
-    #[doc(hidden)]
     fn trial<'a>(&'a self, _launch: &'a Launch) -> BoxFuture<'a, Result<Option<Trial>, Error>> {
         Box::pin(async { Ok(None) })
     }
 
     /// Reads the settings whose change calls for a new trial. It does not ask the engine.
-    #[doc(hidden)]
     fn surroundings(&self) -> BoxFuture<'_, Surroundings> {
         Box::pin(async { Surroundings::default() })
     }
@@ -152,7 +148,6 @@ pub trait Driver: Send + Sync {
     ///
     /// # Errors
     /// The trial did not finish.
-    #[doc(hidden)]
     fn protections<'a>(
         &'a self,
         _wanted: &'a [Protection],
@@ -479,25 +474,21 @@ impl Progress {
     }
 
     /// Passes shortfalls to `receive`, and not as lines.
-    #[doc(hidden)]
     pub fn with_shortfalls(self, receive: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { shortfalls: Arc::new(receive), ..self }
     }
 
     /// Reports that a start provides less than it was asked for, with the cause and the remedy.
-    #[doc(hidden)]
     pub fn shortfall(&self, text: &str) {
         (self.shortfalls)(text);
     }
 
     /// Lets `create` provide the results of [`Self::setback`].
-    #[doc(hidden)]
     pub fn with_setbacks(self, create: impl Fn() -> Setback + Send + Sync + 'static) -> Self {
         Self { setbacks: Arc::new(create), ..self }
     }
 
     /// Returns a sender for the cause of a retry. Users see its value until it is dropped.
-    #[doc(hidden)]
     pub fn setback(&self) -> Setback {
         (self.setbacks)()
     }
@@ -508,14 +499,12 @@ impl Progress {
         Self::new(|_| ())
     }
 
-    #[doc(hidden)]
     pub fn line(&self, text: impl AsRef<str>) {
         (self.lines)(text.as_ref());
     }
 
     /// Passes on a program's output as one text, and slows down a program that never stops writing. Only
     /// the steps of a workspace accept that.
-    #[doc(hidden)]
     pub async fn flood(&self, lines: &[String]) {
         if !lines.is_empty() {
             self.line(lines.join("\n"));

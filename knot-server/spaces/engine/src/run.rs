@@ -130,7 +130,6 @@ pub enum HomeDirectory {
 
 impl HomeDirectory {
     /// Returns the name of the first archive of the home directory that a space had in a term.
-    #[doc(hidden)]
     pub fn archive_name(space: Uuid, term: u64) -> String {
         format!("{space}-{term}")
     }
@@ -245,7 +244,6 @@ impl InstanceSpec {
     }
 
     /// Checks for everything that would fail on any engine, before anything is changed.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<(), InvalidSpec> {
         for (name, value) in &self.environment {
             if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
@@ -292,7 +290,6 @@ impl InstanceSpec {
 
     /// Returns all environment variables of the agent. They are secret, because they contain its
     /// key.
-    #[doc(hidden)]
     pub fn full_environment(&self, owner: Owner) -> serde_json::Result<BTreeMap<String, String>> {
         let mut all = self.environment.clone();
         if self.outgoing.is_some() {
@@ -315,28 +312,24 @@ impl InstanceSpec {
     }
 
     /// Returns whether the agent runs as root, whatever user the image has.
-    #[doc(hidden)]
     pub fn runs_as_root(&self) -> bool {
         let workspace = self.launch.workspace.as_ref();
         self.launch.helper || workspace.is_some_and(|workspace| workspace.container.is_some())
     }
 
     /// Returns the maximum number of processes and threads.
-    #[doc(hidden)]
     pub fn process_limit(&self) -> u64 {
         self.max_processes.unwrap_or(DEFAULT_MAX_PROCESSES)
     }
 
     /// Returns the size of `/dev/shm` in bytes. Unless the template sets it, it is half of the memory
     /// that the space can use, as on any Linux machine. `None` leaves it to the engine.
-    #[doc(hidden)]
     pub fn shared_memory(&self, machine_memory: Option<u64>) -> Option<u64> {
         let half = self.memory.or(machine_memory).map(|memory| memory / 2);
         self.shm_size.or(half.map(|half| half.max(MIN_DEFAULT_SHM_SIZE)))
     }
 
     /// Returns whether all servers that the agent could connect to have loopback addresses.
-    #[doc(hidden)]
     pub fn servers_are_loopback(&self) -> bool {
         !self.launch.servers.is_empty()
             && self.launch.servers.iter().all(|server| server.address.ip().is_loopback())
@@ -344,7 +337,6 @@ impl InstanceSpec {
 
     /// Returns the space's name as a host name of at most `max_len` characters: lower-case letters,
     /// digits and hyphens.
-    #[doc(hidden)]
     pub fn slug(&self, max_len: usize) -> String {
         let slug: String = self
             .launch

@@ -7,11 +7,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::Error;
 
 /// Both directions of a session with the agent's program in a service. Dropping both ends the session.
-#[doc(hidden)]
 pub type CommandStream = (Pin<Box<dyn AsyncRead + Send>>, Pin<Box<dyn AsyncWrite + Send>>);
 
 /// Why no command can run in a service.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotEntered {

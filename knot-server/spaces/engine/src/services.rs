@@ -149,7 +149,6 @@ pub trait Services: Send + Sync {
     ///
     /// # Errors
     /// The engine fails.
-    #[doc(hidden)]
     fn find_writer<'a>(
         &'a self,
         _instance: &'a Instance,
@@ -202,7 +201,6 @@ pub trait Services: Send + Sync {
     ///
     /// # Errors
     /// The engine has failed.
-    #[doc(hidden)]
     fn remove_named_services<'a>(
         &'a self,
         _instance: &'a Instance,
@@ -213,7 +211,6 @@ pub trait Services: Send + Sync {
 
     /// Opens a stream for one command in a running service, with the service's user, variables and directory.
     /// The caller begins with [`Open::Exec`](knot_core::agent::Open::Exec).
-    #[doc(hidden)]
     fn enter_service<'a>(
         &'a self,
         _instance: &'a Instance,
@@ -312,7 +309,6 @@ pub trait Services: Send + Sync {
     fn service_log<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Vec<u8>, Error>>;
 
     /// Returns the reader of the logs that users ask for, if the engine keeps them.
-    #[doc(hidden)]
     fn log_reader(&self) -> Option<&dyn super::service_logs::ServiceLogs> {
         None
     }
@@ -376,7 +372,6 @@ pub enum Check {
 impl Check {
     /// Returns the check for the `health` of a template's service: a [`Probe`], or a plain shell command.
     /// The agent checks ports and URLs, so these need no program in the image.
-    #[doc(hidden)]
     pub fn of_template(health: String) -> Self {
         let (program, argument) = match health.parse() {
             _ if health.is_empty() => return Self::OfImage,
@@ -438,7 +433,6 @@ pub struct Neighbourhood {
 }
 
 impl Neighbourhood {
-    #[doc(hidden)]
     pub fn new(services: Vec<Neighbour>, owners: BTreeMap<u16, String>) -> Self {
         let (routes, declared, sharers) = Default::default();
         Self { services, owners, routes, declared, sharers, withdrawn: Vec::new() }
@@ -461,7 +455,6 @@ pub struct Neighbour {
 
 impl Neighbour {
     /// Returns a neighbour without an attendant.
-    #[doc(hidden)]
     pub fn new(name: String, address: IpAddr, names: Vec<String>) -> Self {
         Self { name, address, names, attendant: None }
     }

@@ -22,7 +22,6 @@ pub struct FoundVolume {
 
 impl FoundVolume {
     /// Reads a volume from its labels; `None` if it does not belong to this cluster.
-    #[doc(hidden)]
     pub fn from_labels(
         cluster: Uuid,
         name: String,

@@ -79,7 +79,6 @@ pub enum Unsurveyed {
 #[derive(Clone, Debug)]
 pub struct DataFreshness {
     freshness: Arc<watch::Sender<Freshness>>,
-    #[doc(hidden)]
     pub unsurveyed: Arc<watch::Sender<Unsurveyed>>,
     directory: PathBuf,
     started: Instant,
@@ -134,7 +133,6 @@ impl DataFreshness {
 
     /// Returns the freshness for one space. It stays restored until the server knows whether its
     /// engine still has the space's files: a start would create empty ones.
-    #[doc(hidden)]
     pub fn of(&self, space: Id<Space>) -> Freshness {
         let now = self.now();
         match &*self.unsurveyed.borrow() {
@@ -145,7 +143,6 @@ impl DataFreshness {
     }
 
     /// Sets the spaces that are not compared with their engines yet.
-    #[doc(hidden)]
     pub fn set_unsurveyed(&self, spaces: BTreeSet<Id<Space>>) {
         if spaces.is_empty()
             && let Err(error) = blocking(|| file::remove(&self.directory.join(UNSURVEYED_MARKER)))
@@ -160,13 +157,11 @@ impl DataFreshness {
         }
     }
 
-    #[doc(hidden)]
     pub fn watch(&self) -> watch::Receiver<Freshness> {
         self.freshness.subscribe()
     }
 
     /// Returns whether [`Self::wait_for_peer`] has something to wait for.
-    #[doc(hidden)]
     pub fn awaits_peer(&self, replica: &Replica) -> bool {
         self.awaits_peer_within(replica, STARTUP_GRACE)
     }
@@ -176,7 +171,6 @@ impl DataFreshness {
     }
 
     /// Returns whether this server has caught up with a peer since its start, or has none.
-    #[doc(hidden)]
     pub fn is_certain(&self, replica: &Replica) -> bool {
         let me = Id::from_uuid(replica.me().0);
         let is_peer = |server: &Doc<Server>| server.id() != me && server.key.is_some();
@@ -190,7 +184,6 @@ impl DataFreshness {
     }
 
     /// Like [`Self::wait_for_peer`], until `limit` after the server's start.
-    #[doc(hidden)]
     pub async fn wait_for_peer_within(&self, replica: &Replica, limit: Duration) {
         if self.awaits_peer_within(replica, limit) {
             let mut freshness = self.watch();
@@ -200,7 +193,6 @@ impl DataFreshness {
     }
 
     /// Marks the database as current once this server has caught up with a peer.
-    #[doc(hidden)]
     pub async fn follow_peers(self, net: Net, stop: CancellationToken) {
         let warning = Once::new();
         let mut links = net.links().watch();

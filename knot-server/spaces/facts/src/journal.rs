@@ -32,7 +32,6 @@ use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-#[doc(hidden)]
 pub use self::extract::Extract;
 use self::store::{Part, Store};
 pub use self::{
@@ -132,7 +131,6 @@ impl Journals {
     ///
     /// # Errors
     /// A file cannot be read or written.
-    #[doc(hidden)]
     pub async fn keep(&self, from: ServerId, space: Id<Space>, lines: Vec<Line>) -> io::Result<()> {
         if is_gone(self.0.keyring.replica(), space) {
             return Ok(());
@@ -142,7 +140,6 @@ impl Journals {
     }
 
     /// Returns this server's copies of other servers' lines about a space. A copy that cannot be read is a gap.
-    #[doc(hidden)]
     pub async fn read_copies(&self, space: Id<Space>) -> Vec<Line> {
         let inner = Arc::clone(&self.0);
         let gap = || vec![Line::default()];
@@ -165,7 +162,6 @@ impl Journals {
     }
 
     /// Removes old journals until `stop` is cancelled, and then writes the queued lines.
-    #[doc(hidden)]
     pub async fn maintain(self, stop: CancellationToken) {
         while stop.run_until_cancelled(sleep(SWEEP_INTERVAL)).await.is_some() {
             let inner = Arc::clone(&self.0);

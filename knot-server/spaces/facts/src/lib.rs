@@ -6,7 +6,6 @@
 pub mod backups;
 pub mod confinement;
 pub mod current;
-#[doc(hidden)]
 pub mod disk;
 pub mod editor;
 pub mod expiry;

@@ -46,7 +46,6 @@ pub struct ResolvedTemplate {
     /// The secret variables that were left empty, because the space's owner may not use the template.
     pub withheld: Vec<String>,
     /// The heads of the revision, if a start has chosen it.
-    #[doc(hidden)]
     pub heads: Vec<ChangeHash>,
 }
 
@@ -92,7 +91,6 @@ pub fn resolve(
 }
 
 /// Returns why a space could not start from a template on a server, as far as documents tell.
-#[doc(hidden)]
 pub fn obstacle(
     keyring: &Keyring,
     space: &Doc<Space>,

@@ -142,13 +142,11 @@ impl Tally {
     }
 
     /// Returns the spaces that an engine of a home has failed to start or to stop.
-    #[doc(hidden)]
     pub fn failed_by_engine(&self, home: ServerId) -> impl Iterator<Item = Id<Space>> {
         with_first(&self.failed_by_engine, home).map(|(space, ())| space)
     }
 
     /// Returns how many spaces of a home run although their set-up has failed.
-    #[doc(hidden)]
     pub fn failed_setups(&self, home: ServerId) -> usize {
         with_first(&self.failed_setups, home).count()
     }

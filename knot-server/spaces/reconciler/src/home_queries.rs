@@ -114,7 +114,6 @@ impl HomeQueryServer {
 
     /// Serves the files of a space that does not run to its owner, as its agent would after [`agent::Open::Sftp`].
     /// With `only_unused`, the owner reads the volumes that no service uses, and the space may run.
-    #[doc(hidden)]
     pub async fn rescue(
         &self,
         space: Id<Space>,
@@ -131,7 +130,6 @@ impl HomeQueryServer {
     }
 
     /// Serves one command in a service: an [`agent::Answer`], and then a session that begins with [`agent::Open::Exec`].
-    #[doc(hidden)]
     pub async fn enter_service(
         &self,
         space: Id<Space>,
@@ -144,7 +142,6 @@ impl HomeQueryServer {
     }
 
     /// Returns why a space could not start on this engine after a restore or a move.
-    #[doc(hidden)]
     pub async fn obstacle(&self, space: Id<Space>) -> Option<String> {
         Worker::obstacle(Arc::clone(&self.0), space).await
     }
@@ -172,7 +169,6 @@ impl HomeQueryServer {
     }
 
     /// Returns this server's part of the journals of confined spaces.
-    #[doc(hidden)]
     pub fn journals(&self) -> &Journals {
         &self.0.journals
     }

@@ -164,7 +164,6 @@ impl Past {
 impl Log {
     /// Like [`Log::record`], for a request that ran with a memo. Returns once the entry can no longer
     /// be lost.
-    #[doc(hidden)]
     pub async fn record_with(&self, entry: ActivityEntry, notes: &Notes, memo: Memo) {
         let Some(StoredMemo { time, writes, .. }) = memo.stored() else {
             return self.record(entry).await;
@@ -181,7 +180,6 @@ impl Log {
     }
 
     /// Queues the entries that earlier runs have left only as memos.
-    #[doc(hidden)]
     pub async fn recover(&self, replica: &Replica) -> Result<(), Error> {
         let mut written = BTreeMap::new();
         for memo in replica.take_memos() {

@@ -60,7 +60,6 @@ pub struct BackupHealth {
 
 impl BackupHealth {
     /// Reads the records of all servers, without [`Self::spaces`]. `None` if backups are not set up.
-    #[doc(hidden)]
     pub fn of_cluster_data(replica: &Replica, now: Timestamp) -> Option<Self> {
         let settings = replica.get(BackupSettings::id()).filter(|one| !one.store.is_empty())?;
         let writers = Writing::all(replica);
@@ -89,7 +88,6 @@ impl BackupHealth {
     }
 
     /// Also looks at the volume backups and the restores of all spaces.
-    #[doc(hidden)]
     pub fn collect(replica: &Replica, now: Timestamp) -> Option<Self> {
         let health = Self::of_cluster_data(replica, now)?;
         let troubles = knot_facts::backups::troubles(replica, now).into_iter();
@@ -107,37 +105,31 @@ impl BackupHealth {
     }
 
     /// Returns whether drills run on a schedule.
-    #[doc(hidden)]
     pub fn has_drills(&self) -> bool {
         !self.drill_interval.is_zero()
     }
 
     /// Returns the time since a success, or since the setup if there was none.
-    #[doc(hidden)]
     pub fn age(&self, time: Option<Timestamp>) -> Duration {
         let millis = self.now.0.saturating_sub(time.unwrap_or(self.since).0);
         Duration::from_millis(millis.try_into().unwrap_or(0))
     }
 
     /// Returns the time since the last drill.
-    #[doc(hidden)]
     pub fn drill_age(&self) -> Duration {
         self.age(self.drill.as_ref().map(|drill| drill.time))
     }
 
     /// Returns whether the last drill is too old to say anything about the current backups.
-    #[doc(hidden)]
     pub fn is_drill_stale(&self) -> bool {
         self.drill_age() > self.drill_interval.saturating_mul(2).saturating_add(self.rto_goal)
     }
 
     /// Returns the result of the last drill, unless it has failed or is too old.
-    #[doc(hidden)]
     pub fn proof(&self) -> Option<&Proof> {
         self.drill.as_ref().filter(|_| !self.is_drill_stale())?.outcome.as_ref().ok()
     }
 
-    #[doc(hidden)]
     pub fn findings(&self) -> Vec<Finding> {
         let store = self.errors.iter().map(|(server, error)| {
             warning(

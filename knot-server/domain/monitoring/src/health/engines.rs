@@ -26,7 +26,6 @@ impl Overview {
     }
 
     /// Returns the nodes that do not respond and may run spaces.
-    #[doc(hidden)]
     pub fn silent_nodes(&self) -> Vec<&EngineNode> {
         self.nodes(NodeTrouble::Silent)
     }
@@ -69,13 +68,11 @@ impl Overview {
 
 impl ServerOverview {
     /// Returns the platforms of its container engines.
-    #[doc(hidden)]
     pub fn engines(&self) -> Vec<&str> {
         self.status.platforms.iter().map(String::as_str).filter(|name| is_engine(name)).collect()
     }
 
     /// Returns the platforms that templates need, and that it has no engine for.
-    #[doc(hidden)]
     pub fn lacking_engines(&self) -> Vec<&str> {
         let prefix = self.key_prefix() + LACKING;
         self.status.outages.iter().filter_map(|outage| outage.key.strip_prefix(&prefix)).collect()

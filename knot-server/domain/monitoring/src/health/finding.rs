@@ -41,19 +41,16 @@ pub struct Finding {
 }
 
 impl Finding {
-    #[doc(hidden)]
     pub fn is_offline_server(&self) -> bool {
         self.key.starts_with(OFFLINE)
     }
 
-    #[doc(hidden)]
     pub fn is_silent_node(&self) -> bool {
         self.key.starts_with(SILENT_NODE)
     }
 
     /// Returns whether the cluster's channels must learn of it. Missing capacity breaks nothing yet, but
     /// it is too late to add some once a zone has failed.
-    #[doc(hidden)]
     pub fn is_alarm(&self) -> bool {
         self.severity == Severity::Problem || self.key.starts_with(CAPACITY)
     }

@@ -81,7 +81,6 @@ impl ServerOverview {
         self.key_prefix() + check
     }
 
-    #[doc(hidden)]
     pub fn findings(&self) -> Vec<Finding> {
         let (name, network) = (&self.name, self.status.network.clone().unwrap_or_default());
         if !self.is_online() {
@@ -285,7 +284,6 @@ impl ServerOverview {
         findings
     }
 
-    #[doc(hidden)]
     pub fn spaces_wait(&self) -> String {
         match self.space_count() {
             0 => "It has no spaces.".to_owned(),

@@ -102,7 +102,6 @@ pub struct Zone<'a> {
 
 impl Overview {
     /// Reads all servers. `contact` is called for each server except this one.
-    #[doc(hidden)]
     pub fn collect(replica: &Replica, contact: impl Fn(ServerId) -> Contact) -> Self {
         let members = replica.list::<Server>().into_iter().filter(|server| server.key.is_some());
         let own = AddressState::of(replica, replica.me());
@@ -273,7 +272,6 @@ impl ServerOverview {
     }
 
     /// Returns the prefix of the keys of all findings that need a link to the server.
-    #[doc(hidden)]
     pub fn key_prefix(&self) -> String {
         format!("server/{}/", self.name)
     }

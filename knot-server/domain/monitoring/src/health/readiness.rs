@@ -29,10 +29,8 @@ pub enum Check {
 }
 
 impl Check {
-    #[doc(hidden)]
     pub const ALL: [Self; 5] = [Self::Draining, Self::Data, Self::Store, Self::Disk, Self::Removed];
 
-    #[doc(hidden)]
     pub fn name(self) -> &'static str {
         match self {
             Self::Draining => "draining",
@@ -105,10 +103,8 @@ impl fmt::Display for Fault {
 /// The results of all checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Readiness {
-    #[doc(hidden)]
     pub faults: BTreeMap<Check, Fault>,
     /// Whether this server knows no other healthy member.
-    #[doc(hidden)]
     pub is_last: bool,
 }
 
@@ -121,18 +117,15 @@ impl FromIterator<Fault> for Readiness {
 impl Readiness {
     /// Returns whether the server is ready. Disks can fill up on all servers at once, so the last
     /// ones stay ready for reads.
-    #[doc(hidden)]
     pub fn is_ready(&self) -> bool {
         self.faults.keys().all(|check| self.is_last && matches!(check, Check::Store | Check::Disk))
     }
 
     /// Returns whether the server is ready, and not just for reads.
-    #[doc(hidden)]
     pub fn is_ready_for_writes(&self) -> bool {
         self.faults.is_empty()
     }
 
-    #[doc(hidden)]
     pub fn summary(&self) -> &'static str {
         match self.faults.values().next() {
             None => "ready",
@@ -157,34 +150,28 @@ impl From<Fault> for Health {
 }
 
 impl Health {
-    #[doc(hidden)]
     pub fn readiness(&self) -> Readiness {
         self.readiness.lock().clone()
     }
 
-    #[doc(hidden)]
     pub fn is_draining(&self) -> bool {
         self.readiness.lock().faults.contains_key(&Check::Draining)
     }
 
     /// Returns the wait that prevents writes, as a sentence without its subject, the server.
-    #[doc(hidden)]
     pub fn stall(&self) -> Option<String> {
         self.stall.lock().clone()
     }
 
-    #[doc(hidden)]
     pub fn set_stall(&self, new: Option<String>) {
         *self.stall.lock() = new;
     }
 
     /// Returns whether writes no longer wait for the end of a stall.
-    #[doc(hidden)]
     pub fn refuses_writes(&self) -> bool {
         *self.refuses_writes.borrow()
     }
 
-    #[doc(hidden)]
     pub fn set_refuses_writes(&self, new: bool) {
         self.refuses_writes.send_if_modified(|old| std::mem::replace(old, new) != new);
     }
@@ -193,7 +180,6 @@ impl Health {
     /// [refuses writes](Self::refuses_writes).
     ///
     /// This is the deadline of every request that may wait for a disk. It cannot end work that blocks its thread.
-    #[doc(hidden)]
     pub async fn unless_stalled<T>(
         &self,
         patience: Duration,

@@ -39,24 +39,20 @@ pub struct Vitals {
 
 impl Vitals {
     /// The kind of the presence. The UUID of its subject is that of the server.
-    #[doc(hidden)]
     pub const KIND: Kind = Kind::new("vitals");
 
     /// Returns the vitals of this server or a linked one. Those of a stalled server have a fault.
-    #[doc(hidden)]
     pub fn of(replica: &Replica, server: ServerId) -> Option<Self> {
         let published = replica.presence(subject(server));
         let published = published.into_iter().find(|(by, _)| *by == server);
         Pulses::of(replica).lock().correct(server, published.map(|(_, vitals)| vitals))
     }
 
-    #[doc(hidden)]
     pub async fn publish(&self, replica: &Replica) -> Result<(), EditError> {
         replica.publish_presence(subject(replica.me()), Some(self)).await
     }
 
     /// Returns whether the server can take over requests, spaces and edits.
-    #[doc(hidden)]
     pub fn is_healthy(&self) -> bool {
         self.faults.is_empty()
     }
@@ -72,12 +68,10 @@ pub struct Disk {
 }
 
 impl Disk {
-    #[doc(hidden)]
     pub fn of(dir: &Path) -> Option<Self> {
         Capacity::of(dir).map(Self::of_capacity)
     }
 
-    #[doc(hidden)]
     pub fn of_capacity(disk: Capacity) -> Self {
         Self { used: disk.used, free: disk.room() }
     }
@@ -88,12 +82,10 @@ impl Disk {
     }
 
     /// Returns whether a large commit would no longer fit.
-    #[doc(hidden)]
     pub fn is_full(self) -> bool {
         self.free < 8 << 20
     }
 
-    #[doc(hidden)]
     pub fn is_nearly_full(self) -> bool {
         self.percent() >= 95
     }

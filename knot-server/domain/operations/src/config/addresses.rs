@@ -52,7 +52,6 @@ struct Listener<'a> {
 
 impl Config {
     /// Resolves the addresses that this server advertises, and returns their flaws. It dials nothing.
-    #[doc(hidden)]
     pub async fn address_flaws(&self) -> Vec<AddressFlaw> {
         let (key, listen) = ("quic.advertise", self.quic_listen);
         let mut flaws = match resolve(&self.quic_advertise).await {

@@ -34,7 +34,6 @@ impl Config {
     }
 
     /// Returns the settings with which a server starts, but that users or peers cannot use.
-    #[doc(hidden)]
     pub fn flaws(&self) -> Vec<Error> {
         // Port 0 asks for any free port. The address that follows from it is no mistake of the user.
         let fixed = |address, listen: SocketAddr| {

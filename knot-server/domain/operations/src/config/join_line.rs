@@ -22,7 +22,6 @@ impl Config {
     /// Returns the line for a new server. `start` is the command that starts it.
     ///
     /// The line has no setting that belongs to one machine or contains a secret, such as `store`.
-    #[doc(hidden)]
     pub fn join_line(&self, token: &str, new: Newcomer<'_>, start: &str) -> String {
         let mut line = format!("sudo knot-server join {} {token}", quote(&self.quic_advertise));
         let mut flag = |name: &str, word: String| line += format!(" --{name} {word}").trim_end();

@@ -71,7 +71,6 @@ impl NewConfig {
     }
 
     /// Adds the flags for a proxy and further CAs.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_outbound(self, flags: &OutboundSettings) -> Self {
         Self { config: self.config.with_outbound(flags), outbound: flags.clone(), ..self }
@@ -103,7 +102,6 @@ impl NewConfig {
     ///
     /// If `--config` names a file, the stored one starts as a copy of it. No default is stored.
     /// `run` stores none of its own flags.
-    #[doc(hidden)]
     pub fn save(&self) -> io::Result<()> {
         let path = self.config.data.join(FILE);
         let source = self.flags.config.as_deref().unwrap_or(&path);

@@ -20,7 +20,6 @@ const MAX_AUTHORITIES: usize = 60 << 10;
 
 impl Config {
     /// Lets flags override the section `[outbound]`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_outbound(mut self, flags: &OutboundSettings) -> Self {
         let merged = flags.clone().or(self.drivers.outbound().clone());
@@ -29,7 +28,6 @@ impl Config {
     }
 
     /// Gives the proxy and the further CAs to all new connections of this process.
-    #[doc(hidden)]
     pub fn install_outbound(&self) -> Result<(), Error> {
         self.read_outbound().map(outbound::install)
     }

@@ -20,7 +20,6 @@ pub struct Connected {
 }
 
 impl Connected {
-    #[doc(hidden)]
     pub fn new(address: String, member: Result<String, String>) -> Self {
         Self { address, member }
     }

@@ -49,7 +49,6 @@ impl Recorder {
     }
 
     /// Like [`Recorder::command`], in a service.
-    #[doc(hidden)]
     pub fn service_command(
         app: &App,
         caller: &Caller,

@@ -169,7 +169,6 @@ pub(super) async fn silent_members(app: &App) -> Vec<ServerId> {
 }
 
 /// Returns whether a server gives a sign of life now, and has not reported a stall of its disk or database.
-#[doc(hidden)]
 pub async fn answers_now(app: &App, server: ServerId) -> bool {
     app.reachability(server) == Reachability::Reachable
         && call(app, &[server], Until::All).await.silent.is_empty()

@@ -73,7 +73,6 @@ impl Rewound {
     }
 
     /// Returns whether any document is reverted, undeleted or deleted.
-    #[doc(hidden)]
     pub fn changes_anything(&self) -> bool {
         let changes = [Outcome::Reverted, Outcome::Undeleted, Outcome::Deleted];
         changes.iter().any(|outcome| self.sections.contains_key(outcome))

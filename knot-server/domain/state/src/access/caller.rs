@@ -47,7 +47,6 @@ pub struct Caller {
     /// What the credential says about itself, if it is an API token.
     pub claims: Option<Claims>,
     /// The token, if the credential is a confined one. The caller then has no permissions.
-    #[doc(hidden)]
     pub confinement: Option<Confinement>,
     /// Has the accounts of those who have shared spaces with the user.
     pub(super) replica: Replica,
@@ -211,13 +210,11 @@ impl Caller {
 
     /// Returns an error if the caller's account was deleted, disabled or reset since the request began.
     /// A request checks this after it has waited for a lock.
-    #[doc(hidden)]
     pub fn check_unchanged(&self, app: &App) -> Result<(), Problem> {
         self.after_wait(app).map(drop)
     }
 
     /// Like [`Caller::check_unchanged`], and returns the caller with the current rights.
-    #[doc(hidden)]
     pub fn after_wait(&self, app: &App) -> Result<Self, Problem> {
         let detail = "your account was changed during this request: sign in again";
         self.now(app).ok_or_else(|| Problem::new(Code::Unauthenticated, detail))

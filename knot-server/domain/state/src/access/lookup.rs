@@ -145,7 +145,6 @@ impl<'a> Lookup<'a> {
     }
 
     /// Returns what a caller types to mean a space. That is only its id if the caller may not see it.
-    #[doc(hidden)]
     pub fn name_for(&self, caller: &Caller, space: &Doc<model::Space>) -> String {
         let name = self.space_name(space);
         let owner = self.app.replica.get(space.owner());

@@ -165,7 +165,6 @@ pub fn may_see(caller: &Caller, space: &Space) -> bool {
 }
 
 /// Returns the advice for a caller whose credential's scopes hide every space.
-#[doc(hidden)]
 pub fn scope_to_see(caller: &Caller) -> Option<String> {
     let both = [Permission::OwnSpaces, Permission::SeeSpaces];
     if caller.is_confined() || both.iter().any(|one| caller.may(*one)) {
@@ -269,7 +268,6 @@ pub fn may_use_template(caller: &Caller, template: &Template) -> bool {
 }
 
 /// Like [`may_use_template`], but also right for a confined token, which names templates by their ids.
-#[doc(hidden)]
 pub fn may_use(caller: &Caller, template: &Doc<Template>) -> bool {
     match &caller.confinement {
         Some(Confinement { token, of_user }) => {

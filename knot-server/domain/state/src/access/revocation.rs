@@ -50,7 +50,6 @@ impl Caller {
     }
 
     /// Returns whether the credential is still valid, and the user may still enter a space.
-    #[doc(hidden)]
     pub fn may_still_enter(&self, app: &App, space: Id<Space>) -> bool {
         self.still(app, space, |now, space| may_enter(app, now, space))
     }

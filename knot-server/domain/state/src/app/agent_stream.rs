@@ -77,7 +77,6 @@ pub trait AgentConnector: Send + Sync {
 
     /// Opens a stream on which the home of a space that does not run serves its files to `user`. It continues as
     /// after [`Open::Sftp`].
-    #[doc(hidden)]
     fn open_stopped(
         &self,
         _home: ServerId,
@@ -88,7 +87,6 @@ pub trait AgentConnector: Send + Sync {
     }
 
     /// Like [`Self::open_stopped`], to read the volumes that no service uses. The space may run.
-    #[doc(hidden)]
     fn open_unused(
         &self,
         _home: ServerId,
@@ -100,7 +98,6 @@ pub trait AgentConnector: Send + Sync {
 
     /// Opens a stream to a service, through the home of its space. That sends an [`Answer`], and then expects
     /// [`Open::Exec`]. An error says why, and what to do.
-    #[doc(hidden)]
     fn open_service(
         &self,
         _home: ServerId,
@@ -111,7 +108,6 @@ pub trait AgentConnector: Send + Sync {
     }
 
     /// Returns why a space could not start again on its home's engine, once the home has the changes that were `seen`.
-    #[doc(hidden)]
     fn obstacle(
         &self,
         _home: ServerId,
@@ -133,7 +129,6 @@ pub trait AgentConnector: Send + Sync {
     ) -> BoxFuture<'_, Result<AgentReader, ReachError>>;
 
     /// Like [`AgentConnector::ask`], for the log of a service. An older home sends nothing.
-    #[doc(hidden)]
     fn ask_for_service_log(
         &self,
         _home: ServerId,

@@ -88,7 +88,6 @@ impl App {
     /// revocation would have no effect on that edit.
     ///
     /// So `edit` must set only the values that the client has asked for.
-    #[doc(hidden)]
     pub async fn edit<E, F>(
         &self,
         id: Id<E>,
@@ -103,7 +102,6 @@ impl App {
     }
 
     /// Like [`App::edit`], but creates the document if it does not exist.
-    #[doc(hidden)]
     pub async fn put<E, F>(
         &self,
         id: Id<E>,

@@ -67,14 +67,12 @@ pub trait ClusterControl: Send + Sync {
     }
 
     /// Returns a request for a sign of life to another server. By default, a reachable server counts as up.
-    #[doc(hidden)]
     fn question(&self, server: ServerId) -> Question<'_> {
         let is_up = self.reachability(server) == Reachability::Reachable;
         Question { round_trip: Duration::ZERO, answer: Box::pin(std::future::ready(is_up)) }
     }
 
     /// Asks another server for its lines in the journal of a space and its copies of others, for a limited time.
-    #[doc(hidden)]
     fn journal(&self, _server: ServerId, _space: Id<Space>) -> BoxFuture<'_, Option<Vec<Line>>> {
         Box::pin(std::future::ready(None))
     }
@@ -109,7 +107,6 @@ pub trait ClusterControl: Send + Sync {
 
 impl dyn ClusterControl {
     /// Returns the state of all servers.
-    #[doc(hidden)]
     pub fn overview(&self, replica: &Replica) -> Overview {
         Overview::collect(replica, |server| match self.reachability(server) {
             Reachability::Reachable => Contact::Online { skew: self.skew(server) },
@@ -121,7 +118,6 @@ impl dyn ClusterControl {
 impl App {
     /// Returns whether an unreachable member may hold changes that this server lacks. A drained one
     /// has handed them over.
-    #[doc(hidden)]
     pub fn is_cut_off(&self) -> bool {
         self.other_members().any(|server| {
             self.reachability(server) != Reachability::Reachable

@@ -35,7 +35,6 @@ impl DrainReason {
 
 impl App {
     /// Returns why this server accepts no new connections into spaces, or `None` if it does.
-    #[doc(hidden)]
     pub fn drain_reason(&self) -> Option<DrainReason> {
         match (self.drain.is_cancelled(), *self.removed.borrow()) {
             (_, true) => Some(DrainReason::Removed),
@@ -45,7 +44,6 @@ impl App {
     }
 
     /// Waits until this server drains, and returns why.
-    #[doc(hidden)]
     pub async fn drained(&self) -> DrainReason {
         let mut removed = self.removed.clone();
         tokio::select! {
@@ -56,7 +54,6 @@ impl App {
     }
 
     /// Rejects a new connection into a space if this server is draining.
-    #[doc(hidden)]
     pub fn refuse_if_draining(&self) -> Result<(), Problem> {
         match self.drain_reason() {
             Some(reason) => Err(Problem::new(reason.code(), reason.message())),

@@ -30,14 +30,12 @@ impl PortUrls for PortSettings {
 impl PortSettings {
     /// Whether browsers use HTTPS for ports: on the separate listener if `by_path` is set,
     /// otherwise on host names.
-    #[doc(hidden)]
     pub fn https(&self, by_path: bool) -> bool {
         let url = if by_path { self.url.as_ref().unwrap_or(&self.main) } else { &self.main };
         url.starts_with("https://")
     }
 
     /// Returns the URL of a port of a space, or `None` if this server serves no ports.
-    #[doc(hidden)]
     pub fn port_url(&self, port: u16, space: Id<Space>, name: &str, owner: &str) -> Option<String> {
         if self.domain.is_some() {
             return Some(self.origin_of_label(&Address::label(port, space, name, owner))? + "/");
@@ -47,7 +45,6 @@ impl PortSettings {
     }
 
     /// Returns the origin whose host name begins with this label, or `None` if ports have no domain.
-    #[doc(hidden)]
     pub fn origin_of_label(&self, label: &str) -> Option<String> {
         let domain = self.domain.as_ref()?;
         let uri: Uri = self.main.parse().ok()?;
@@ -57,7 +54,6 @@ impl PortSettings {
     }
 
     /// Returns the URL of a space's ports with `PORT` in place of the number.
-    #[doc(hidden)]
     pub fn port_url_pattern(&self, space: Id<Space>, name: &str, owner: &str) -> Option<String> {
         // The longest number decides whether the URL uses names or the id, so the result is valid
         // for all ports.
@@ -69,7 +65,6 @@ impl PortSettings {
     }
 
     /// Returns the URL of one of this server's own pages.
-    #[doc(hidden)]
     pub fn page(&self, path: &str) -> String {
         format!("{}{path}", self.main.trim_end_matches('/'))
     }
@@ -77,7 +72,6 @@ impl PortSettings {
     /// Whether a URL may belong to a port of this cluster. With `by_path`, its authority must be
     /// that of the listener for ports. Otherwise its port number must be that of knot's pages or of
     /// that listener; the caller checks the domain.
-    #[doc(hidden)]
     pub fn is_ours(&self, authority: &str, by_path: bool) -> bool {
         let uris = [Some(&self.main), self.url.as_ref()].into_iter().flatten();
         let mut uris = uris.filter_map(|url| url.parse::<Uri>().ok());

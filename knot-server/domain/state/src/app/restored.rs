@@ -27,19 +27,16 @@ impl RestoreGate {
 
     /// Waits a few seconds at most for a starting server to catch up with a peer. Even without a
     /// restore, users may have lost their access while it was down.
-    #[doc(hidden)]
     pub async fn wait_for_peer(&self, replica: &Replica) {
         self.freshness.wait_for_peer(replica).await;
     }
 
     /// Admits a user who has only new credentials. So operators can check data before they trust it.
-    #[doc(hidden)]
     pub fn exempt(&self, user: Id<User>) {
         self.exempt.lock().insert(user);
     }
 
     /// Returns an error if this server does not admit a user, or a client that is not a user.
-    #[doc(hidden)]
     pub fn check(&self, user: Option<Id<User>>) -> Result<(), Problem> {
         let is_exempt = |user| self.exempt.lock().contains(&user);
         if self.freshness.now() != Freshness::Restored || user.is_some_and(is_exempt) {

@@ -25,7 +25,6 @@ pub enum Factors {
 
 impl Factors {
     /// Returns the value for a sign-in with a passkey.
-    #[doc(hidden)]
     pub fn of_passkey(id: &str, passkey: &Passkey) -> Self {
         match passkey.restriction == Restriction::default() {
             true => Self::Two,

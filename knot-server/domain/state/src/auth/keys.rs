@@ -93,13 +93,11 @@ impl Keys {
     }
 
     /// Returns the signature for the state of a sign-in, which can have any length.
-    #[doc(hidden)]
     pub fn sign_state(&self, state: &str) -> Result<String, NoKey> {
         self.sign(Purpose::SignInState, &Sha256::digest(state))
     }
 
     /// Returns whether a key that is not retired has signed the state of a sign-in.
-    #[doc(hidden)]
     pub fn has_signed_state(&self, state: &str, signature: &str) -> bool {
         let signed = self.verify(Purpose::SignInState, signature);
         signed.is_ok_and(|hash| hash == Sha256::digest(state).as_slice())

@@ -85,7 +85,6 @@ pub async fn create_token(
 }
 
 /// Like [`create_token`]. With `confined`, the token has no scopes, but the limits in that value.
-#[doc(hidden)]
 pub async fn create_any_token(
     keys: &Keys,
     replica: &Replica,

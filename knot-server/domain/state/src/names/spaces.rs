@@ -13,7 +13,6 @@ use super::deletions::{Deletions, may_be_meant};
 use crate::problem::{Code, Problem};
 
 /// The name of a space as users type it: `NAME`, or `USER+NAME`.
-#[doc(hidden)]
 pub struct TypedName<'a> {
     /// The name without its owner.
     pub name: &'a str,

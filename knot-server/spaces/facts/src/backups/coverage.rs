@@ -27,10 +27,8 @@ pub enum NotCovered {
 #[derive(Debug)]
 pub struct Coverage<'a> {
     pub(super) replica: &'a Replica,
-    #[doc(hidden)]
     pub is_on: bool,
     /// Whether new backups go to keepers instead of a store.
-    #[doc(hidden)]
     pub uses_keepers: bool,
 }
 

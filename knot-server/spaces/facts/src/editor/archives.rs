@@ -84,13 +84,11 @@ impl Drop for Partial {
 }
 
 impl Archives {
-    #[doc(hidden)]
     pub fn new(directory: PathBuf) -> Self {
         Self { directory: directory.into(), arriving: Arc::default() }
     }
 
     /// Returns how many bytes the transfers that are under way have brought.
-    #[doc(hidden)]
     pub fn arriving_bytes(&self) -> u64 {
         self.arriving.load(Ordering::Relaxed)
     }
@@ -162,7 +160,6 @@ impl Archives {
     }
 
     /// Removes the files of earlier releases.
-    #[doc(hidden)]
     pub async fn keep_only(&self, checksums: &[String]) {
         let Ok(mut files) = fs::read_dir(&self.directory).await else { return };
         while let Ok(Some(file)) = files.next_entry().await {

@@ -59,7 +59,6 @@ struct Sender {
 
 impl Journals {
     /// Copies this server's lines to other servers, until the future is dropped.
-    #[doc(hidden)]
     pub async fn spread(self, holders: impl Holders) {
         let mut sender = Sender::default();
         loop {

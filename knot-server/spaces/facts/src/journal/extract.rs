@@ -109,7 +109,6 @@ impl Extract {
 
 impl Journals {
     /// Keeps this server's records current, and empties those of permanently deleted spaces, until the future is dropped.
-    #[doc(hidden)]
     pub async fn publish_extracts(self) {
         loop {
             let own = self.parts().await.into_iter().filter(|part| part.writer.is_none());

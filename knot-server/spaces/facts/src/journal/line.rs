@@ -118,7 +118,6 @@ impl Line {
     }
 
     /// Returns the facts of a push that the gate has passed on. Release 0.3 has them only in the detail.
-    #[doc(hidden)]
     pub fn pushed(&self) -> Option<Pushed> {
         let of_detail = || {
             let (repository, change) = self.detail.rsplit_once(", ")?;
@@ -134,7 +133,6 @@ impl Line {
     }
 
     /// Like [`Self::with`], for a line of a gate's output. The same report always gets the same id.
-    #[doc(hidden)]
     pub fn with_report(&self, output: &str) -> Option<Self> {
         let report: Report = serde_json::from_str(output.strip_prefix(PREFIX)?).ok()?;
         let id = Uuid::from_u64_pair(report.at.0.unsigned_abs(), report.number);

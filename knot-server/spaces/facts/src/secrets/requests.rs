@@ -125,7 +125,6 @@ pub async fn serve(
 }
 
 /// Like [`serve`], with the reply of `reply_to`. With a recorder, the stream can become a connection to the git gate.
-#[doc(hidden)]
 pub async fn serve_with<F: Future<Output = Reply>>(
     keyring: &Keyring,
     rate: &RequestRate,

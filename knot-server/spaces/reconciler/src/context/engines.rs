@@ -128,7 +128,6 @@ impl Engines {
     }
 
     /// Like [`Self::with_outbound`], with the settings that this process has at each start.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_current_outbound(self) -> Self {
         Self { outbound: None, ..self }

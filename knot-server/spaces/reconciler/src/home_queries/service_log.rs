@@ -22,7 +22,6 @@ impl HomeQueryServer {
     ///
     /// # Errors
     /// The reader is gone.
-    #[doc(hidden)]
     pub async fn service_log(
         &self,
         query: &ServiceLogQuery,

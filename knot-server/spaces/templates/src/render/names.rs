@@ -91,7 +91,6 @@ impl Names {
     }
 
     /// Returns the values that must never be shown.
-    #[doc(hidden)]
     pub fn secrets(&self) -> impl Iterator<Item = &str> {
         self.named.values().filter(|named| named.secret).map(|named| named.value.as_str())
     }

@@ -50,7 +50,6 @@ const MAX_MIB: usize = 256;
 const MAX_CONNECTIONS: usize = 8;
 
 /// An HTTP server on the loopback interface. It ends when this is dropped.
-#[doc(hidden)]
 pub struct Relay {
     address: SocketAddr,
     shared: Arc<Shared>,
