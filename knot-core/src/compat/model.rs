@@ -17,8 +17,8 @@ old_names! {
     "ScheduleCursor" pub type ScheduleMark = ScheduleCursor;
     "StandInStatus" pub type Witness = StandInStatus;
     "TimeRange" pub type Hours = TimeRange;
-    "knot_spaces::drivers::Platform" pub type Platform = platform::Platform;
-    "knot_spaces::drivers::Platform" pub type ParsePlatformError = platform::ParsePlatformError;
+    "knot_engine::Platform" pub type Platform = platform::Platform;
+    "knot_engine::Platform" pub type ParsePlatformError = platform::ParsePlatformError;
     "is_path" pub fn check_path(what: &str, path: &str) -> Result<(), String> {
         let why = || format!("invalid path `{path}` of {what}: expected an absolute one, such as /data");
         is_path(path).then_some(()).ok_or_else(why)

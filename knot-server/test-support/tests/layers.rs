@@ -81,11 +81,10 @@ fn modules_form_layers() {
 
 /// Most changes are to the home. Each crate that depends on it compiles again after each of them.
 #[test]
-fn only_the_server_and_the_facade_depend_on_the_home() {
+fn only_the_server_and_the_drivers_tests_depend_on_the_home() {
     let advice = "move the shared code to knot-facts or knot-engine";
     assert_eq!(dependants("knot-reconciler"), ["knot-server", "knot-spaces"], "{advice}");
-    // These two would pass the home on.
-    assert_eq!(dependants("knot-spaces"), ["knot-server"], "{advice}");
+    // The server would pass the home on.
     assert_eq!(dependants("knot-server"), [""; 0], "{advice}");
 }
 

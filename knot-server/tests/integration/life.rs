@@ -27,7 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use knot_server::telemetry::{LogFormat, Telemetry};
+use knot_server_monitoring::telemetry::{LogFormat, Telemetry};
 use knot_test_support::budget;
 
 use self::{

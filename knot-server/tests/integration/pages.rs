@@ -11,8 +11,7 @@ mod samples;
 mod served;
 mod spaces;
 
-use knot_server::pages::{Allowed, ErrorPage, Markdown, TerminalPage};
-
+use knot_server_pages::{Allowed, ErrorPage, Markdown, TerminalPage};
 use samples::{
     chrome_for, entrance, every_page, rendered,
     templates::{saved, template_page},

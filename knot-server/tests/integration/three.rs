@@ -30,6 +30,6 @@ use knot_test_support::cluster::TestCluster;
 /// Starts a killed server as after a restore, where it reaches no peer.
 pub(crate) fn run_restored(cluster: &mut TestCluster, n: usize) {
     (0..3).filter(|other| *other != n).for_each(|other| cluster.set_blocked(n, other, true));
-    knot_spaces::freshness::mark_restored(&cluster.servers[n].data).unwrap();
+    knot_facts::freshness::mark_restored(&cluster.servers[n].data).unwrap();
     cluster.run(n);
 }

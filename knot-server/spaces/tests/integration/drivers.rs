@@ -27,13 +27,13 @@ mod trial;
 use std::time::Duration;
 
 use knot_core::agent::Launch;
-use knot_spaces::drivers::{
-    Docker, Driver, Error, Instance, InstanceId, InstanceSpec, MilliCpus, Platform, Progress,
-    StartError, State, Stopped,
+use knot_drivers::Docker;
+use knot_engine::{
+    Driver, Error, Instance, InstanceId, InstanceSpec, MilliCpus, Platform, Progress, StartError,
+    State, Stopped,
 };
-use uuid::Uuid;
-
 use knot_test_support::wait::TIMEOUT;
+use uuid::Uuid;
 
 use self::{
     cases::*,
@@ -305,7 +305,7 @@ fn docker_leaves_containers_without_knots_labels_alone() {
 
 #[tokio::test]
 async fn an_unreachable_docker_engine_is_reported() {
-    let owner = knot_spaces::drivers::Owner { cluster: Uuid::nil(), home: Uuid::nil() };
+    let owner = knot_engine::Owner { cluster: Uuid::nil(), home: Uuid::nil() };
     for host in ["unix:///nowhere/docker.sock", "tcp://127.0.0.1:1"] {
         let driver = Docker::new(owner, Some(host.to_owned()), b"");
         let error = driver.list().await.unwrap_err();

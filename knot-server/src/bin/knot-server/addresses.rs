@@ -7,8 +7,11 @@ use std::{
 };
 
 use knot_core::net::{families, join};
-use knot_server::{config::Config, node::JoinError};
-use knot_server_operations::config::addresses::{Extent, dialable};
+use knot_server::node::JoinError;
+use knot_server_operations::config::{
+    Config,
+    addresses::{Extent, dialable},
+};
 
 use crate::commands::Failure;
 

@@ -14,12 +14,12 @@ use knot_backups::{
 };
 use knot_core::{clock::Timestamp, file};
 use knot_input::{Invalid, duration, keyword, text};
-use knot_server::{
+use knot_server::node;
+use knot_server_monitoring::health::span;
+use knot_server_operations::{
     config::{Config, Flags},
     control::{self, BackupReply, BackupRequest, DataReply, DataRequest, Request},
     data,
-    health::span,
-    node,
     recovery::{open_backups, parse_time},
 };
 use tokio::time::sleep;
@@ -397,7 +397,7 @@ async fn schedule(config: &Config, new: &Schedule) -> Result<(), Failure> {
         BackupRequest::Schedule(new)
     };
     for (name, value) in
-        knot_server::backups::describe(&request(config, change).await?.state.schedule)
+        knot_server_monitoring::backups::describe(&request(config, change).await?.state.schedule)
     {
         println!("{name:12}{value}");
     }

@@ -6,15 +6,14 @@ use std::{
 };
 
 use knot_api::counted;
-use knot_core::with_causes;
-use knot_core::{id::DocId, model::HostKey};
-use knot_server::{
-    config::{Config, DEFAULT_DATA_DIR},
-    control::{self, Change, Changes, DataReply, DataRequest, Reply, Request, Reverted},
-    data, dev, node, systemd,
-};
+use knot_core::{id::DocId, model::HostKey, with_causes};
+use knot_server::{dev, node};
 use knot_server_monitoring::health::keepers::leaving::{Loss, Losses};
-use knot_server_operations::control::keepers;
+use knot_server_operations::{
+    config::{Config, DEFAULT_DATA_DIR},
+    control::{self, Change, Changes, DataReply, DataRequest, Reply, Request, Reverted, keepers},
+    data, systemd,
+};
 
 const NOT_REVERTED: &str = "Removed access stays removed, and a space keeps its home and owner";
 

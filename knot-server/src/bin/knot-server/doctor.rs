@@ -7,12 +7,14 @@ use std::{
 
 use clap::Args;
 use knot_api::counted;
-use knot_server::{
+use knot_server_monitoring::health::{Finding, Severity};
+use knot_server_operations::{
     config::{Config, Flags},
-    control::{self, Request},
-    health::{Finding, Severity},
+    control::{
+        self, Request,
+        trials::{self, EngineTrial, TrialState},
+    },
 };
-use knot_server_operations::control::trials::{self, EngineTrial, TrialState};
 
 use crate::{
     commands::Failure,

@@ -2,7 +2,7 @@
 
 use clap::{Args as _, Command};
 use knot_cli::help::{Help, Overview};
-use knot_server::config::Flags;
+use knot_server_operations::config::Flags;
 
 pub(crate) const HELP: Help = Help { overviews: &[TOP], examples: EXAMPLES, synonyms: SYNONYMS };
 

@@ -6,9 +6,14 @@ use clap::Args;
 use knot_api::counted;
 use knot_core::clock::Timestamp;
 use knot_input::duration;
-use knot_server::{config::Config, control, health::span};
-use knot_server_monitoring::health::{keepers::leaving::Outstanding, some_of};
-use knot_server_operations::control::keepers::{Handoff, drill_round, outstanding, request_drill};
+use knot_server_monitoring::health::{keepers::leaving::Outstanding, some_of, span};
+use knot_server_operations::{
+    config::Config,
+    control::{
+        self,
+        keepers::{Handoff, drill_round, outstanding, request_drill},
+    },
+};
 use tokio::time::{Instant, sleep};
 
 use crate::{commands::Failure, progress};

@@ -33,12 +33,13 @@ use std::{
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use knot_drivers::{launcher, outbound_settings::OutboundSettings};
 use knot_input::duration;
-use knot_server::{
-    config::{Config, DEFAULT_DATA_DIR, Flags, Host},
+use knot_server::{dev, node};
+use knot_server_monitoring::telemetry::{LogFormat, Telemetry};
+use knot_server_operations::{
+    config::{Config, DEFAULT_DATA_DIR, Flags},
     control::{self, Reply, Request},
-    dev, node,
-    telemetry::{LogFormat, Telemetry},
 };
+use knot_server_state::host::Host;
 use tokio::runtime::Runtime;
 
 use self::commands::{

@@ -5,11 +5,11 @@ use std::{process::ExitCode, time::Duration};
 use knot_api::counted;
 use knot_core::net::identity::Identity;
 use knot_input::address::host_port;
-use knot_server::{
+use knot_server_monitoring::health::{Contact, Fault, Finding, Overview, ServerOverview, Step};
+use knot_server_operations::{
     config::{Config, QUIC_PORT, StoreLocation},
     control::{self, Connected, Reply, Request},
     data,
-    health::{Contact, Fault, Finding, Overview, ServerOverview, Step},
 };
 use tokio::time::{Instant, sleep, timeout};
 

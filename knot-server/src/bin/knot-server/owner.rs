@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use knot_server::systemd::Unit;
+use knot_server_operations::systemd::Unit;
 
 use crate::commands::Failure;
 

@@ -10,15 +10,14 @@ use clap::Args;
 use knot_api::counted;
 use knot_core::net::identity::Identity;
 use knot_drivers::outbound_settings::OutboundSettings;
-use knot_server::{
-    backups::drill_result,
+use knot_server::node;
+use knot_server_monitoring::{backups::drill_result, health::span};
+use knot_server_operations::{
     config::{Config, Flags, NewConfig},
     control::BackupRequest,
-    health::span,
-    node,
     recovery::{self, Consent, Error, Operator, Options, Restored},
-    undo::Rewound,
 };
+use knot_server_rules::undo::Rewound;
 
 use crate::{
     backup::{Local, WithKit, naming_typos, read_kit, request},
@@ -95,7 +94,10 @@ pub(crate) async fn restore(
     } else if *run {
         return serve::run(&config, false);
     } else if !merges {
-        println!("Start it with `{}`", knot_server::systemd::start_command(&config.data));
+        println!(
+            "Start it with `{}`",
+            knot_server_operations::systemd::start_command(&config.data)
+        );
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -4,10 +4,10 @@ use std::{process::ExitCode, time::Duration};
 
 use knot_core::with_causes;
 use knot_server::{
-    config::Config,
     dev,
     node::{self, End, Stop},
 };
+use knot_server_operations::config::Config;
 use tokio::{
     runtime::Builder,
     signal::unix::{SignalKind, signal},

@@ -8,11 +8,13 @@ use std::{
 use clap::Args;
 use knot_core::net::{identity::Identity, join::JoinToken};
 use knot_drivers::outbound_settings::OutboundSettings;
-use knot_server::{
-    config::{Config, FILE, Flags, Host, NewConfig, QUIC_PORT},
+use knot_server::node;
+use knot_server_operations::{
+    config::{Config, FILE, Flags, NewConfig, QUIC_PORT},
     control::{self, Reply, Request},
-    node, systemd,
+    systemd,
 };
+use knot_server_state::host::Host;
 
 use crate::{
     addresses,

@@ -3,8 +3,11 @@
 use knot_core::clock::Timestamp;
 use knot_drivers::outbound_settings::OutboundSettings;
 use knot_input::outbound::{self, Proxy};
-use knot_server::config::{Config, Error, Flags};
-use knot_server_operations::{expiry::Watch, https::Certificate};
+use knot_server_operations::{
+    config::{Config, Error, Flags},
+    expiry::Watch,
+    https::Certificate,
+};
 
 /// Loads the configuration of a command that has the flags `--outbound-*`.
 pub(crate) fn load_with(flags: &Flags, outbound: &OutboundSettings) -> Result<Config, Error> {

@@ -5,7 +5,7 @@ use knot_core::{
     id::Id,
     model::{self, ServerStatus},
 };
-use knot_spaces::home_queries::HomeReply;
+use knot_facts::home_queries::HomeReply;
 use serde_json::{Value, json};
 
 use super::{KEY, choose_password};

@@ -3,7 +3,7 @@
 mod dialects;
 pub(super) mod provider;
 
-use knot_server::health::{Contact, Overview};
+use knot_server_monitoring::health::{Contact, Overview};
 use serde_json::json;
 
 use self::provider::{Callback, Provider};

@@ -128,7 +128,7 @@ async fn a_session_has_the_scopes_of_its_passkey_and_expires_with_it() {
 
 /// Lets the passkey of anna expire now, and returns its id.
 async fn expire_passkey(server: &Server) -> String {
-    let anna = knot_server::accounts::users::find(&server.replica, "anna").unwrap();
+    let anna = knot_server_rules::accounts::users::find(&server.replica, "anna").unwrap();
     let (id, mut passkey) = anna.passkeys.clone().pop_first().unwrap();
     passkey.restriction.expires = Some(Timestamp::now());
     let key = id.clone();
@@ -150,7 +150,8 @@ async fn challenge_elsewhere() {
     a.create_user("anna").await;
     add_passkey(&mut browser, &share_address(&[a, b, &c]).await).await;
     cluster.sync().await;
-    let heads = || knot_server::accounts::users::find(&b.replica, "anna").unwrap().heads().to_vec();
+    let heads =
+        || knot_server_rules::accounts::users::find(&b.replica, "anna").unwrap().heads().to_vec();
     let before = heads();
 
     let (client, first) = answer(&mut browser, a).await;

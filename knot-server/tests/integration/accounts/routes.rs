@@ -59,7 +59,7 @@ pub(crate) struct Route {
 impl Route {
     /// Returns all routes in the OpenAPI description, except those that are aliases of others.
     pub(crate) fn all() -> Vec<Self> {
-        let description = serde_json::to_value(knot_server::api::openapi()).unwrap();
+        let description = serde_json::to_value(knot_server_handlers::api::openapi()).unwrap();
         let mut paths: Vec<_> = description["paths"].as_object().unwrap().iter().collect();
         paths.sort_by_key(|(path, _)| *path);
         let routes = paths.into_iter().flat_map(|(path, methods)| {

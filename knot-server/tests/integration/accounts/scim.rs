@@ -4,7 +4,7 @@ mod dialects;
 mod directory;
 
 use futures_util::future::join_all;
-use knot_server::accounts::users;
+use knot_server_rules::accounts::users;
 use knot_test_support::{commands::describe, tools::tool, wait::TIMEOUT};
 use reqwest::Method;
 use serde_json::json;

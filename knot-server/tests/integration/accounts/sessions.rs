@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use knot_core::{clock::Timestamp, id::Id, secrets::remove_server};
-use knot_server::{
-    accounts::users,
-    auth::{self, Factors, NewToken},
-};
+use knot_server_rules::accounts::users;
+use knot_server_state::auth::{self, Factors, NewToken};
 use serde_json::json;
 
 use super::{connections::Connections, sign_in};

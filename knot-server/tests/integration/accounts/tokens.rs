@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use knot_core::clock::Timestamp;
-use knot_server::auth::{Credential, read_token};
+use knot_server_state::auth::{Credential, read_token};
 use serde_json::json;
 
 use crate::api::fixture::{Client, PASSWORD, start_server};

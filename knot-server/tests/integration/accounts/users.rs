@@ -1,6 +1,6 @@
 //! Creating, disabling and demoting users in two partitions.
 
-use knot_server::accounts::users;
+use knot_server_rules::accounts::users;
 use serde_json::json;
 
 use super::{choose_password, sign_in};

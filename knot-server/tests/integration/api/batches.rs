@@ -10,7 +10,7 @@ use knot_core::{
     id::DocId,
     store::{Contents, Error, Store, Transaction, memory::MemoryStore},
 };
-use knot_server::accounts::users;
+use knot_server_rules::accounts::users;
 use serde_json::json;
 
 use super::fixture::{PASSWORD, start_server_on};

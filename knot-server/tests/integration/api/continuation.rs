@@ -15,8 +15,8 @@ use knot_facts::{
     backups::untouched,
     image_stock::{Held, Item, Needed, Role},
 };
-use knot_server::app::ReachError;
 use knot_server_monitoring::health::{Contact, Overview};
+use knot_server_state::app::ReachError;
 use reqwest::header;
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use crate::api::fixture::start_server;
 
 #[tokio::test]
 async fn the_committed_openapi_description_matches_the_handlers() {
-    let generated = knot_server::api::openapi().to_pretty_json().unwrap() + "\n";
+    let generated = knot_server_handlers::api::openapi().to_pretty_json().unwrap() + "\n";
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/src/openapi.json");
     if env::var_os("KNOT_UPDATE_OPENAPI").is_some() {
         fs::write(&path, &generated).unwrap();
@@ -22,7 +22,7 @@ async fn the_committed_openapi_description_matches_the_handlers() {
 
 #[test]
 fn references_resolve_and_operations_have_unique_ids() {
-    let description = knot_server::api::openapi();
+    let description = knot_server_handlers::api::openapi();
     let text = description.to_json().unwrap();
     let after = |start| text.split(start).skip(1).map(|rest| rest.split('"').next().unwrap());
     let schemas = description.components.unwrap().schemas;
@@ -33,7 +33,7 @@ fn references_resolve_and_operations_have_unique_ids() {
 
 #[test]
 fn path_parameters_occur_in_their_path() {
-    let description = serde_json::to_value(knot_server::api::openapi()).unwrap();
+    let description = serde_json::to_value(knot_server_handlers::api::openapi()).unwrap();
     for (path, methods) in description["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
             for parameter in operation["parameters"].as_array().into_iter().flatten() {

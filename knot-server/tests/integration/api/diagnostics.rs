@@ -1,12 +1,12 @@
 //! Logs and resource usage. Every server forwards these requests to the home of the space.
 
 use knot_core::{agent::Usage, clock::Timestamp, generation::Generation};
-use knot_server::app::ReachError;
-use knot_spaces::{
+use knot_facts::{
     home_queries::{HomeQuery, HomeReply, Start},
     logs::Kind,
     usage::Sample,
 };
+use knot_server_state::app::ReachError;
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 

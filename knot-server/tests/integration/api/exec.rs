@@ -6,7 +6,7 @@ use knot_core::{
     agent::{self, Exit, FromAgent, MAX_CHUNK, ToAgent},
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_server::app::ReachError;
+use knot_server_state::app::ReachError;
 use serde_json::{Value, json};
 use tokio::{io::DuplexStream, net::TcpStream};
 use tokio_tungstenite::{

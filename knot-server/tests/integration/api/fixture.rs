@@ -18,15 +18,15 @@ use knot_core::{
     secrets::{Keyring, SealingKeyPair, SessionKeys},
     store::{Store, sqlite::SqliteStore},
 };
-use knot_server::{
-    accounts::users::{self, Reset},
-    activity::{self, Log},
+use knot_facts::freshness::DataFreshness;
+use knot_server::routes::router;
+use knot_server_http::http::serve;
+use knot_server_monitoring::activity::{self, Log};
+use knot_server_rules::accounts::users::{self, Reset};
+use knot_server_state::{
     app::{App, Parts, RestoreGate},
     auth::{self, Keys, NewToken, Passwords},
-    http::serve,
-    routes::router,
 };
-use knot_spaces::freshness::DataFreshness;
 use serde_json::json;
 use tokio::{
     net::TcpListener,
@@ -132,7 +132,7 @@ pub(crate) async fn start_server_on(
         reach: agents.clone(),
         cluster: peers.clone(),
         drain,
-        health: knot_server::health::Health::default(),
+        health: knot_server_monitoring::health::Health::default(),
         removed: watch::Sender::new(false).subscribe(),
         restored: RestoreGate::new(DataFreshness::new(directory.path())),
         activity: Log::open(&directory.path().join(activity::DATABASE), me, name).unwrap(),

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use knot_core::{clock::Timestamp, model::User};
-use knot_server::auth::Credential;
+use knot_server_state::auth::Credential;
 use reqwest::StatusCode;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};

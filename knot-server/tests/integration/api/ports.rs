@@ -21,13 +21,10 @@ use knot_core::{
     model,
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_server::{
-    accounts::users,
-    app::{PortSettings, ReachError},
-    http::serve,
-    ports,
-    routes::router,
-};
+use knot_server::routes::router;
+use knot_server_http::{http::serve, ports};
+use knot_server_rules::accounts::users;
+use knot_server_state::app::{PortSettings, ReachError};
 use reqwest::{Method, RequestBuilder, StatusCode, header};
 use serde_json::{Value, json};
 use tokio::{

@@ -4,7 +4,7 @@ use knot_core::{
     generation::Generation,
     model::{ObservedState, SpaceStatus},
 };
-use knot_server::accounts::users;
+use knot_server_rules::accounts::users;
 use serde_json::json;
 
 use super::{

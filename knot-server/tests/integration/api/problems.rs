@@ -11,8 +11,8 @@ use knot_core::{
     },
 };
 use knot_facts::notices::{self, compat::derive_texts};
-use knot_server::app::PortSettings;
 use knot_server_http::html::advice::with_controls;
+use knot_server_state::app::PortSettings;
 use reqwest::Method;
 use serde_json::{Value, json};
 

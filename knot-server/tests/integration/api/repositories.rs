@@ -6,7 +6,7 @@ use knot_core::{
     id::Id,
     model::{self, ObservedState, Omission, ServerStatus, SpaceStatus, WorkspaceStatus},
 };
-use knot_server::app::PortSettings;
+use knot_server_state::app::PortSettings;
 use reqwest::{Method, StatusCode, header};
 use serde_json::{Value, json};
 

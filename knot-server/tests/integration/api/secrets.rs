@@ -8,7 +8,7 @@ use knot_core::{
     agent::credentials::{Reply, Request, Wanted},
     model::{Secret, Space},
 };
-use knot_spaces::secrets::{Grants, answer, grants};
+use knot_facts::secrets::{Grants, answer, grants};
 use serde_json::{Value, json};
 
 use crate::api::{

@@ -4,7 +4,7 @@ use knot_core::{
     id::{Author, Id},
     model::Server,
 };
-use knot_server::health::{Fault, Readiness};
+use knot_server_monitoring::health::{Fault, Readiness};
 use reqwest::StatusCode;
 use serde_json::json;
 

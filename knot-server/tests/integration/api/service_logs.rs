@@ -4,8 +4,8 @@ use knot_core::{
     generation::Generation,
     model::{ServiceStatus, SpaceStatus},
 };
-use knot_server::app::ReachError;
-use knot_spaces::home_queries::HomeReply;
+use knot_facts::home_queries::HomeReply;
+use knot_server_state::app::ReachError;
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 

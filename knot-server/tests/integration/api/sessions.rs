@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use knot_core::{clock::Timestamp, id::Id, model, secrets::remove_server};
-use knot_server::{
-    accounts::users,
-    auth::{self, Factors},
-};
+use knot_server_rules::accounts::users;
+use knot_server_state::auth::{self, Factors};
 use reqwest::{Method, StatusCode, header};
 use serde_json::json;
 

@@ -1,13 +1,12 @@
 //! Spaces: editing, sharing, giving away, moving and recovering them, and who can do so.
 
-use knot_core::model::MovedVolumes;
 use knot_core::{
     generation::Generation,
     id::{Author, Id},
-    model::{Space, User},
+    model::{MovedVolumes, Space, User},
     replica::CausalityToken,
 };
-use knot_spaces::home_queries;
+use knot_facts::home_queries;
 use reqwest::{Method, StatusCode, header};
 use serde_json::{Value, json};
 

@@ -120,7 +120,7 @@ async fn incomplete_overdue_and_failed_backups_are_troubles() {
     let root = server.root().await;
     root.apply(TEMPLATE).await.ok();
     let (stored, space) = (Stored::create(&server).await, root.create_space("dev", "box").await);
-    let trouble = || knot_spaces::backups::troubles(&server.replica, Timestamp::now()).pop();
+    let trouble = || knot_facts::backups::troubles(&server.replica, Timestamp::now()).pop();
     assert_eq!(trouble(), None);
     stored.give_to(&server, &space).await;
     let id = trouble().filter(|one| one.why.contains("is incomplete, because")).unwrap().space;
@@ -135,7 +135,7 @@ async fn incomplete_overdue_and_failed_backups_are_troubles() {
         .await
         .unwrap();
     // Only time passes between these two.
-    assert_eq!(knot_spaces::backups::troubles(&server.replica, Timestamp(1)), []);
+    assert_eq!(knot_facts::backups::troubles(&server.replica, Timestamp(1)), []);
     assert!(trouble().unwrap().why.contains("due since 1970"));
     let failure = Some(BackupFailure { time: Timestamp::now(), cause: "full".to_owned() });
     let record = SpaceBackups { failure, ..SpaceBackups::default() };

@@ -415,7 +415,9 @@ async fn a_client_sees_its_own_writes_through_another_server() {
 #[tokio::test]
 async fn a_server_without_the_clients_changes_reports_that_it_is_behind() {
     let (alpha, beta) = (start_server().await, start_server_named("beta", &["docker"]).await);
-    knot_server::accounts::users::ensure_admin(&beta.replica, "root", PASSWORD).await.unwrap();
+    knot_server_rules::accounts::users::ensure_admin(&beta.replica, "root", PASSWORD)
+        .await
+        .unwrap();
     let root = alpha.root().await;
     root.create_template("rust").await;
     let id = root.create_space("web", "rust").await;

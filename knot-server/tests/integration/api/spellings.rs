@@ -3,7 +3,7 @@
 use std::fs;
 
 use knot_core::id::Id;
-use knot_server::accounts::users;
+use knot_server_rules::accounts::users;
 use reqwest::Method;
 use serde_json::json;
 

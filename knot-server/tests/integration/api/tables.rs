@@ -244,7 +244,7 @@ async fn released_volumes_are_found_among_those_of_other_spaces() {
         spaces.push((space, volumes.map(|name| Volume::id_of(id, name))));
     }
     for (space, expected) in spaces {
-        let found = knot_spaces::indexes::released_volumes(replica, &space);
+        let found = knot_facts::indexes::released_volumes(replica, &space);
         assert_eq!(Vec::from_iter(found.iter().map(|volume| volume.id())), expected);
     }
 }

@@ -3,7 +3,7 @@
 use std::{fs, sync::Arc};
 
 use axum::{Router, body::Bytes, routing::post};
-use knot_server::metrics::inventory;
+use knot_server_monitoring::metrics::inventory;
 use knot_test_support::{cluster::TestCluster, ports::port, wait::eventually};
 use parking_lot::Mutex;
 use reqwest::Method;

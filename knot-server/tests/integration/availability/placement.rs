@@ -1,4 +1,4 @@
-//! The homes that real servers choose. `knot_spaces::placement` tests how even the result is.
+//! The homes that real servers choose. `knot_facts::placement` tests how even the result is.
 
 use knot_test_support::cluster::TestCluster;
 use rustix::process::Signal;

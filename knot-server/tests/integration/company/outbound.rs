@@ -6,7 +6,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use knot_input::{outbound::Outbound, pem};
-use knot_server::config::{Config, FILE, Flags};
+use knot_server_operations::config::{Config, FILE, Flags};
 use knot_test_support::{cluster::TestCluster, object_stores::arguments, wait::eventually};
 use parking_lot::Mutex;
 use tokio::{

@@ -65,7 +65,7 @@ fn faults_of_body(of: &Comparison<'_>, place: &str, before: &Value, now: &Value)
 
 #[test]
 fn the_description_has_everything_that_a_release_described() {
-    let new = &serde_json::to_value(knot_server::api::openapi()).unwrap();
+    let new = &serde_json::to_value(knot_server_handlers::api::openapi()).unwrap();
     for file in of_each_release("openapi.json") {
         let old = &read_json(&file);
         let mut faults = Vec::new();

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command, time::Duration};
 
-use knot_server::config::{Config, Error, FILE, Flags};
+use knot_server_operations::config::{Config, Error, FILE, Flags};
 
 use super::of_each_release;
 

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use knot_server::config::{Config, FILE, Flags};
+use knot_server_operations::config::{Config, FILE, Flags};
 use knot_test_support::{commands::describe, files::path, programs::knot_server};
 
 /// Returns the configuration that the command prints, or its error.

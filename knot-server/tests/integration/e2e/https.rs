@@ -10,10 +10,11 @@ use std::{
 };
 
 use knot_core::clock::Timestamp;
-use knot_server::config::{Config, FILE, Flags};
-use knot_server_operations::{expiry::Watch, https::Certificate};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
-
+use knot_server_operations::{
+    config::{Config, FILE, Flags},
+    expiry::Watch,
+    https::Certificate,
+};
 use knot_test_support::{
     commands::{describe, stdout, succeeded, with_input},
     engine::have,
@@ -23,6 +24,7 @@ use knot_test_support::{
     programs::{knot_server, run_server},
     wait::eventually,
 };
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 /// A CA, and the certificate files of a server.
 struct Authority {

@@ -11,11 +11,11 @@ use std::{
 
 use knot_backups::{bucket::Location, cuts::Kit};
 use knot_core::clock::Skew;
-use knot_server::{
+use knot_server::node::{self, End, Stop};
+use knot_server_operations::{
     config::{Config, Flags},
     control::{self, BackupRequest, DataRequest, Reply, Request},
     data::load_identity,
-    node::{self, End, Stop},
 };
 use knot_test_support::{
     cluster::Forwarder,

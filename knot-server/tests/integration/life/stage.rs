@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::{SinkExt as _, StreamExt as _};
-use knot_server::control::{Reply, Request};
+use knot_server_operations::control::{Reply, Request};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio_tungstenite::{

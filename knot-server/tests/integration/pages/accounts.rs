@@ -1,6 +1,6 @@
 //! Tests of the pages of accounts.
 
-use knot_server::pages::UserPage;
+use knot_server_pages::UserPage;
 
 use super::samples::{accounts, rendered};
 

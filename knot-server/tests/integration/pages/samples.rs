@@ -8,17 +8,14 @@ use askama::Template;
 use knot_api::{
     BackupDirectory, BackupEntry, Observed, Orphan, SpaceBackup, SpaceBackups, TemplateParameter,
 };
-use knot_server::health::{Contact, Overview, ServerOverview};
-use knot_server::{
-    html::LocalPath,
-    pages::{
-        Allowed, ArrivalPage, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue,
-        ErrorPage, Gauge, Listing, NewSpacePage, ParameterField, RunningSpace, ServerChoice,
-        ServersPage, SignInPage, Tab, TerminalPage, VariableRow, VariablesPage, Viewer,
-        VolumeLocation, VolumesPage,
-    },
+use knot_server_http::html::LocalPath;
+use knot_server_monitoring::health::{Contact, Overview, ServerOverview};
+use knot_server_pages::{
+    Allowed, ArrivalPage, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue,
+    ErrorPage, Gauge, Listing, NewSpacePage, ParameterField, RunningSpace, ServerChoice,
+    ServersPage, SignInPage, Tab, TerminalPage, VariableRow, VariablesPage, Viewer, VolumeLocation,
+    VolumesPage,
 };
-
 use spaces::{choice, details, volumes};
 
 pub(crate) const HOSTILE: &str = "\"'><script>alert(1)</script>";

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use axum::Router;
-use axum::response::IntoResponse;
-use axum::routing::get;
-use knot_server::{html, pages::ErrorPage};
+use axum::{Router, response::IntoResponse, routing::get};
+use knot_server_http::html;
+use knot_server_pages::ErrorPage;
 
 use super::{
     samples::{chrome, every_page},

@@ -1,7 +1,7 @@
 //! Tests of the pages of spaces: the list, and a space with its settings.
 
 use knot_api::{Conflict, Desired, Observed, Route, Space, ports::Access};
-use knot_server::pages::{
+use knot_server_pages::{
     Allowed, Input, OverviewTab, ParameterField, SettingsTab, SharingTab, SpacePage, SpaceRights,
     SpaceRow, SpacesPage, Tab,
 };

@@ -106,7 +106,7 @@ async fn a_message_reaches_the_channels_and_the_pages_of_all_servers() {
     cluster.sync().await;
     assert!(!sign_in_page(&cluster.b).await.contains("Athens is down"));
 
-    knot_server::notifications::heartbeat(cluster.b.app.keys.keyring()).await;
+    knot_server_monitoring::notifications::heartbeat(cluster.b.app.keys.keyring()).await;
     let paths: Vec<_> = requests.lock().iter().map(|(path, _)| path.clone()).collect();
     assert_eq!(paths, ["/secret", "/secret", "/ping"]);
 }

@@ -9,10 +9,8 @@ use knot_core::{
     record::Tombstone,
     sync::Updates,
 };
-use knot_server::{
-    control::{self, DataReply, DataRequest, Reply, Request},
-    undo::{Outcome, RewindOptions, Rewound, rewind},
-};
+use knot_server_operations::control::{self, DataReply, DataRequest, Reply, Request};
+use knot_server_rules::undo::{Outcome, RewindOptions, Rewound, rewind};
 use knot_test_support::{cluster::TestCluster, files::path, wait::eventually};
 use reqwest::Method;
 use serde_json::{Value, json};

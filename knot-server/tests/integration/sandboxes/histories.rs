@@ -9,7 +9,7 @@ mod stories;
 
 use std::{fs, ops::Range};
 
-use knot_server::app::ReachError;
+use knot_server_state::app::ReachError;
 use knot_test_support::engine::have_programs;
 use rand::{RngExt as _, SeedableRng as _, rngs::Xoshiro256PlusPlus, seq::IndexedRandom as _};
 

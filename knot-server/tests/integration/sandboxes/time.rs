@@ -1,6 +1,6 @@
 //! Times to live, and the deletion of unused spaces, on three complete servers in this process.
 
-use knot_server::control::{Reply, Request};
+use knot_server_operations::control::{Reply, Request};
 use knot_test_support::budget;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Tests of three servers that share one Nomad, which all of them reach even during a partition.
 
-use knot_spaces::drivers::Archive;
+use knot_drivers::Archive;
 use knot_test_support::{
     cluster::TestCluster,
     nomad::{NAMESPACE, Nomad, Proxy, Registration, patiently},

@@ -1,6 +1,6 @@
 //! Pages whose scripts and style sheets arrive late, or never.
 
-use knot_server::html::static_url;
+use knot_server_http::html::static_url;
 use knot_test_support::dev::DevCluster;
 use serde_json::json;
 

@@ -4,8 +4,7 @@ use knot_core::{
     agent::workspace::Step,
     model::{Editor, Space, SpaceStatus, WorkspaceStatus},
 };
-use knot_facts::editor::Archives;
-use knot_spaces::home_queries::HomeReply;
+use knot_facts::{editor::Archives, home_queries::HomeReply};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 

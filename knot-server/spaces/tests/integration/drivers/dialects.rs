@@ -2,7 +2,8 @@
 
 use std::{process::Command, sync::Arc};
 
-use knot_spaces::drivers::{Docker, Driver, Ended, Platform, Progress, State};
+use knot_drivers::Docker;
+use knot_engine::{Driver, Ended, Platform, Progress, State};
 use knot_test_support::{podman, tools::tool};
 use parking_lot::Mutex;
 use serde_json::{Value, json};

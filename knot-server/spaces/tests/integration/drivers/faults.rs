@@ -6,15 +6,16 @@ use knot_core::{
     generation::Generation,
     model::{Port, Protocol},
 };
-use knot_spaces::drivers::{
-    Docker, Driver, Error, Instance, InstanceSpec, Local, Platform, Progress, StartError, State,
-    VolumeError,
+use knot_drivers::{Docker, Local};
+use knot_engine::{
+    Driver, Error, Instance, InstanceSpec, Platform, Progress, StartError, State, VolumeError,
 };
+use knot_test_support::{podman, ports::port};
 
-use crate::drivers::GRACE;
-use crate::drivers::fixture::{Fixture, agent_bytes, check, isolation};
-use knot_test_support::podman;
-use knot_test_support::ports::port;
+use crate::drivers::{
+    GRACE,
+    fixture::{Fixture, agent_bytes, check, isolation},
+};
 
 /// Declares tests on an engine. Only those on Docker are in the quick tier.
 macro_rules! on {
@@ -104,7 +105,7 @@ async fn the_engine_gets_all_settings_of_the_spec(fixture: &Fixture) {
     let mut spec = fixture.spec(1);
     spec.launch.servers[0].address = ([192, 0, 2, 1], 1).into();
     spec.memory = Some(64 << 20);
-    spec.bind_mounts = vec![knot_spaces::drivers::BindMount {
+    spec.bind_mounts = vec![knot_engine::BindMount {
         source: directory.path().to_str().unwrap().to_owned(),
         path: "/srv/data".to_owned(),
         read_only: true,

@@ -8,16 +8,18 @@ use bollard::{
 };
 use futures_util::StreamExt;
 use knot_core::model::PullPolicy;
-use knot_spaces::drivers::{Instance, InstanceSpec, Platform, Progress, RegistryAuth, StartError};
+use knot_engine::{Instance, InstanceSpec, Platform, Progress, RegistryAuth, StartError};
+use knot_test_support::registry::{ODD_USER, PASSWORD, USER, address, layer, start};
 use parking_lot::Mutex;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
 };
 
-use crate::drivers::GRACE;
-use crate::drivers::fixture::{Fixture, check, import};
-use knot_test_support::registry::{ODD_USER, PASSWORD, USER, address, layer, start};
+use crate::drivers::{
+    GRACE,
+    fixture::{Fixture, check, import},
+};
 
 /// Returns the name of the fixture's image in the registry.
 fn image(fixture: &Fixture) -> String {

@@ -26,23 +26,22 @@ use knot_core::{
     generation::Generation,
     id::ChangeHash,
 };
-use knot_spaces::drivers::{
-    Archive, DesiredChanges, Docker, Driver, Instance, InstanceSpec, Isolation, Labels, Local,
-    Manual, Mount, Nomad, NomadSettings, NomadTls, Owner, Platform, Progress, StartError,
-    VolumeSpec,
+use knot_drivers::{Archive, Docker, Isolation, Local, Manual, Nomad, NomadSettings, NomadTls};
+use knot_engine::{
+    DesiredChanges, Driver, Instance, InstanceSpec, Labels, Mount, Owner, Platform, Progress,
+    StartError, VolumeSpec,
 };
-use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, getpid, kill_process};
-use serde::{Deserialize, Serialize};
-use serde_json::json;
-use uuid::Uuid;
-
 use knot_test_support::{
     budget,
     nomad::{self, Proxy},
     podman,
     wait::TIMEOUT,
 };
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, getpid, kill_process};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use uuid::Uuid;
 
 pub(crate) const GRACE: Duration = Duration::from_secs(1);
 /// Environment variable with the instructions for [`killed_server`], as JSON.

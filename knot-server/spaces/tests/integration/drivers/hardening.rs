@@ -15,7 +15,8 @@ use knot_core::{
     agent::{ADDRESSES_PATH, Launch},
     generation::Generation,
 };
-use knot_spaces::drivers::{Driver, Instance, InstanceSpec, Platform, Progress};
+use knot_engine::{Driver, Instance, InstanceSpec, Platform, Progress};
+use knot_test_support::{engine, wait::TIMEOUT};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -23,7 +24,6 @@ use crate::drivers::{
     GRACE,
     fixture::{Fixture, check},
 };
-use knot_test_support::{engine, wait::TIMEOUT};
 
 macro_rules! hardening {
     ($($name:ident),* $(,)?) => {

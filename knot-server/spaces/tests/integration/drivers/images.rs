@@ -13,8 +13,9 @@ use bollard::{
 };
 use futures_util::TryStreamExt as _;
 use knot_core::model::PullPolicy;
-use knot_spaces::drivers::{
-    BindMount, Docker, Driver, Instance, InstanceSpec, Kept, Mount, Platform, Progress, VolumeSpec,
+use knot_drivers::Docker;
+use knot_engine::{
+    BindMount, Driver, Instance, InstanceSpec, Kept, Mount, Platform, Progress, VolumeSpec,
 };
 use serde_json::json;
 use uuid::Uuid;

@@ -19,10 +19,8 @@ use std::{
 };
 
 use knot_core::{agent::Launch, generation::Generation, net::KeyPair};
-use knot_spaces::drivers::{
-    Driver as _, Instance, InstanceSpec, Isolation, IsolationSettings, Level, Local, Mount, Owner,
-    Progress, RequiredIsolation, UserRange, VolumeSpec,
-};
+use knot_drivers::{Isolation, IsolationSettings, Level, Local, RequiredIsolation, UserRange};
+use knot_engine::{Driver as _, Instance, InstanceSpec, Mount, Owner, Progress, VolumeSpec};
 use knot_test_support::engine::{have, have_privileges, have_programs};
 use rustix::{
     process::getuid,

@@ -1,6 +1,6 @@
 //! Tests what Nomad makes of knot's jobs, and the causes that knot reads from it.
 
-use knot_spaces::drivers::{
+use knot_engine::{
     BindMount, Driver, InstanceSpec, MilliCpus, Platform, Progress, RegistryAuth, State,
 };
 use knot_test_support::{debian::try_docker, nomad::path};

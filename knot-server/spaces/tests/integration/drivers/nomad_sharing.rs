@@ -1,7 +1,8 @@
 //! Tests which server may change a job on a shared Nomad, and how servers reach it.
 
 use knot_core::{generation::Generation, id::ChangeHash};
-use knot_spaces::drivers::{Driver, Error, Nomad, Platform, Progress, StopError, Stopped};
+use knot_drivers::Nomad;
+use knot_engine::{Driver, Error, Platform, Progress, StopError, Stopped};
 use knot_test_support::{
     nomad::{NO_LEADER, patiently},
     ports::port,

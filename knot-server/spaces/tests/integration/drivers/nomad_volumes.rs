@@ -2,9 +2,7 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
-use knot_spaces::drivers::{
-    Driver, InstanceSpec, Mount, Platform, Progress, VolumeError, VolumeSpec,
-};
+use knot_engine::{Driver, InstanceSpec, Mount, Platform, Progress, VolumeError, VolumeSpec};
 use knot_test_support::nomad::{CSI_KEY, csi};
 use serde_json::{Value, json};
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use knot_spaces::drivers::{Driver, Instance, Platform, Progress, ServiceSpec};
+use knot_engine::{Driver, Instance, Platform, Progress, ServiceSpec};
 
 use crate::drivers::{
     faults::{assert_starts, on},

@@ -1,7 +1,7 @@
 //! The sweep on a real engine, among containers with the names and labels of releases.
 
 use bollard::query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptions};
-use knot_spaces::drivers::{Kept, Platform};
+use knot_engine::{Kept, Platform};
 use serde_json::json;
 use uuid::Uuid;
 

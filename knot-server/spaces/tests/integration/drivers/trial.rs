@@ -6,8 +6,11 @@ use bollard::query_parameters::{
     ListContainersOptionsBuilder, ListNetworksOptionsBuilder, ListVolumesOptionsBuilder,
 };
 use futures_util::FutureExt as _;
-use knot_engine::trial::{Protection, Scrutiny, Verdict};
-use knot_spaces::drivers::{Docker, Driver, Kept, Platform};
+use knot_drivers::Docker;
+use knot_engine::{
+    Driver, Kept, Platform,
+    trial::{Protection, Scrutiny, Verdict},
+};
 use knot_test_support::{engine::have_privileges, podman};
 
 use crate::drivers::{

@@ -19,15 +19,16 @@ use knot_core::{
     store::sqlite::SqliteStore,
     wire::{self, MAX_PEER_FRAME},
 };
-use knot_spaces::{
-    Engines, Options, Service,
-    drivers::{Driver, Isolation, Local, Owner},
+use knot_drivers::{Isolation, Local};
+use knot_engine::{Driver, Owner};
+use knot_facts::{
+    Options,
     freshness::DataFreshness,
     home_queries::{HomeQuery, HomeReply},
 };
-use tokio::{io::AsyncReadExt as _, time::timeout};
-
+use knot_reconciler::{Engines, Service};
 use knot_test_support::leftovers::{Leftovers, processes_below};
+use tokio::{io::AsyncReadExt as _, time::timeout};
 
 /// How long a test waits before it fails.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);

@@ -5,7 +5,7 @@ use knot_core::{
     generation::Generation,
     model::{DesiredState, ObservedState, Space, Template},
 };
-use knot_spaces::{
+use knot_facts::{
     home_queries::{HomeQuery, HomeReply},
     logs::Kind,
 };

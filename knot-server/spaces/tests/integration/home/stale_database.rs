@@ -8,10 +8,8 @@ use knot_core::{
     model::{DesiredState, ObservedState, SpaceStatus},
     net::KeyPair,
 };
-use knot_spaces::{
-    drivers::{InstanceSpec, Labels, Progress},
-    freshness::mark_restored,
-};
+use knot_engine::{InstanceSpec, Labels, Progress};
+use knot_facts::freshness::mark_restored;
 
 use crate::home::fixture::{TIMEOUT, start_home, start_home_in};
 

@@ -8,7 +8,7 @@ use knot_core::{
         DesiredState, ObservedState, Placement, Reattach, Space, Template, Volume, VolumeStatus,
     },
 };
-use knot_spaces::drivers::VolumeSpec;
+use knot_engine::VolumeSpec;
 use knot_test_support::wait::eventually;
 use uuid::Uuid;
 

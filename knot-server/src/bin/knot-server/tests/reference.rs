@@ -93,7 +93,7 @@ fn the_error_codes() {
 
 #[test]
 fn the_metrics() {
-    let table = knot_server::metrics::inventory();
+    let table = knot_server_monitoring::metrics::inventory();
     check("metrics", "Metrics", &format!("Each server [serves](monitoring.md) these.\n\n{table}"));
 }
 

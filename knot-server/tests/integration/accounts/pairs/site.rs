@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command};
 
-use knot_server::control::{self, Reply, Request};
+use knot_server_operations::control::{self, Reply, Request};
 use knot_test_support::{cluster::TestCluster, ports::port, wait::eventually};
 use reqwest::{Method, RequestBuilder, header};
 use serde_json::{Value, json};

@@ -16,7 +16,7 @@ use knot_core::{
     schema::Edit,
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_spaces::home_queries::HomeReply;
+use knot_facts::home_queries::HomeReply;
 use reqwest::{Method, RequestBuilder, header};
 use serde_json::{Value, json};
 use tokio::io::DuplexStream;

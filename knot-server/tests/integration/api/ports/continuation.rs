@@ -5,7 +5,7 @@ use knot_core::{
     id::{Id, ServerId},
     model::{ObservedState, Space, SpaceStatus},
 };
-use knot_server::app::ReachError;
+use knot_server_state::app::ReachError;
 use reqwest::header::COOKIE;
 use serde_json::json;
 use uuid::Uuid;

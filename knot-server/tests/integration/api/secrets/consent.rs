@@ -5,7 +5,7 @@ use knot_core::{
     model::{Space, SpaceStatus, WorkspaceStatus},
     schema::Edit,
 };
-use knot_spaces::secrets::remove_ended_consents;
+use knot_facts::secrets::remove_ended_consents;
 use serde_json::json;
 
 use super::{APP, LIBRARY, add_secrets, anna_with_secrets, both, create, token_when, twice};

@@ -1,6 +1,6 @@
 //! Rights that end after a space was created, and credentials that lack a right.
 
-use knot_spaces::secrets::remove_ended_consents;
+use knot_facts::secrets::remove_ended_consents;
 use serde_json::json;
 
 use super::{APP, TEMPLATE, add_secrets, anna_with_secrets, at_start, both, create, token};

@@ -4,13 +4,11 @@ use knot_api::{
     Credentials, Limits, Passkey, Provider, ResourceUsage, SecondFactor, Session, SshKey, Token,
     User,
 };
-use knot_server::{
-    html::LocalPath,
-    pages::{
-        AccountPage, ActivityPage, ActivityRow, FieldRow, GroupPage, GroupRow, GroupsPage,
-        InvitationPage, Listing, ProvidersPage, QrImage, RoleChoice, RoleRow, RolesPage,
-        SecondFactorPage, SignInCodePage, UserCounts, UserPage, UserRow, UsersPage,
-    },
+use knot_server_http::html::LocalPath;
+use knot_server_pages::{
+    AccountPage, ActivityPage, ActivityRow, FieldRow, GroupPage, GroupRow, GroupsPage,
+    InvitationPage, Listing, ProvidersPage, QrImage, RoleChoice, RoleRow, RolesPage,
+    SecondFactorPage, SignInCodePage, UserCounts, UserPage, UserRow, UsersPage,
 };
 
 use super::{HOSTILE, chrome, entrance, pair, rendered};

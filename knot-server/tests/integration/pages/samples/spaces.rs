@@ -5,7 +5,7 @@ use knot_api::{
     ports::{Access, Port, Ports},
 };
 use knot_core::clock::Timestamp;
-use knot_server::pages::{
+use knot_server_pages::{
     Dependency, Effect, Load, LogsTab, MoveTargets, Outage, OverviewTab, Palette, PaletteOption,
     SettingsTab, SharingTab, SpaceCounts, SpacePage, SpaceQuery, SpaceRights, SpaceRow, SpacesPage,
     SshTarget, StartProgress, Tab, TemplateChoice, VolumeActions, VolumeRow,

@@ -1,7 +1,7 @@
 //! Sample data for the pages of templates.
 
 use knot_api::{Observed, Starter};
-use knot_server::pages::{
+use knot_server_pages::{
     Allowed, FieldRow, HistoryPage, Invalid, ListedConflict, Markdown, RevisionRow, SavedTemplate,
     StartersPage, TemplateFilePage, TemplatePage, TemplateRow, TemplateSpace, TemplateSpacesPage,
     TemplatesPage,

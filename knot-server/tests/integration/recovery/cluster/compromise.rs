@@ -7,8 +7,10 @@ use knot_core::{
     replica::Service,
     store::sqlite::SqliteStore,
 };
-use knot_server::control::{self, BackupRequest, DataReply, DataRequest, Reply, Request};
-use knot_spaces::rendezvous;
+use knot_facts::rendezvous;
+use knot_server_operations::control::{
+    self, BackupRequest, DataReply, DataRequest, Reply, Request,
+};
 use knot_test_support::{cluster::TestCluster, wait::eventually};
 
 use super::Backups as _;

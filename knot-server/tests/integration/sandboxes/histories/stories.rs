@@ -2,7 +2,7 @@
 
 use knot_api::review::{ProposedBranch, Review};
 use knot_core::model::{SpaceStatus, WorkspaceStatus};
-use knot_server::app::ReachError;
+use knot_server_state::app::ReachError;
 use serde_json::json;
 
 use super::scene::{Scene, forge};

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use knot_spaces::drivers::launcher;
+use knot_drivers::launcher;
 use rustix::{
     fs::{CWD, FileType, Mode, mknodat},
     net::{SocketType, sockopt::socket_type},

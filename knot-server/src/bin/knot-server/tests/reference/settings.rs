@@ -1,7 +1,7 @@
 //! The page of the server's settings, from the types of its file, its flags and its defaults.
 
 use clap::Arg;
-use knot_server::config::{Config, Flags};
+use knot_server_operations::config::{Config, Flags};
 
 use super::{commands, table};
 use crate::tests::read;
