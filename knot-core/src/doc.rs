@@ -55,8 +55,6 @@ pub(crate) use split::{split_any, split_large, split_removals};
 pub use stored::{Chunk, Compaction, Stored, StoredChange};
 use validate::ValidChange;
 
-#[doc(hidden)]
-pub use crate::compat::doc::*;
 use crate::{
     clock::Timestamp,
     id::{Author, ChangeHash},

@@ -79,7 +79,6 @@ pub use node::Node;
 
 mod causes;
 pub mod collection;
-mod compat;
 mod digest;
 pub mod doc;
 mod error;

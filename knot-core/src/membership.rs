@@ -53,8 +53,6 @@ pub use packet::{MAX_PACKET, Malformed};
 use rand::{SeedableRng as _, rngs::StdRng};
 use timers::Timers;
 
-#[doc(hidden)]
-pub use crate::compat::membership::*;
 use crate::id::ServerId;
 
 /// How often to probe another server.

@@ -84,8 +84,6 @@ pub use user::{
 pub use variable::Variable;
 pub use write_policy::WritePolicy;
 
-#[doc(hidden)]
-pub use crate::compat::model::*;
 use crate::schema::Schema;
 
 /// Returns a schema with all of knot's document types.

@@ -11,8 +11,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
-#[doc(hidden)]
-pub use crate::compat::names::*;
 use uuid::Uuid;
 
 /// Maximum length of a name, in characters.

@@ -44,8 +44,6 @@ mod swim;
 #[cfg(feature = "sim")]
 mod tables;
 
-#[doc(hidden)]
-pub use crate::compat::net::*;
 pub use addresses::server_addresses;
 #[cfg_attr(doc, cfg_attr(not(knot_model), doc(hidden)))]
 pub use agents::{AgentPresence, AgentRoute, AgentSession, AgentStream, Agents, OpenError};

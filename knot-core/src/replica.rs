@@ -103,8 +103,6 @@ pub(crate) use self::core::{Core, EditFn, Effects, Input as CoreInput, Reply, Sh
 #[cfg(not(feature = "sim"))]
 use self::core::{EditFn, Reply, Shown};
 use self::{core::Input, index::Entry, writes::PendingWrite};
-#[doc(hidden)]
-pub use crate::compat::replica::*;
 use crate::{
     clock::Timestamp,
     id::{Author, ChangeHash, DocId, Id, Kind, ServerId},

@@ -82,8 +82,6 @@ pub use view::{Conflict, ConflictingValue, View};
 pub(crate) use view::{SEED_AUTHOR, SEED_TIME, is_seed, is_seeded_order};
 pub(crate) use writer::Writer;
 
-#[doc(hidden)]
-pub use crate::compat::schema::*;
 use crate::id::{DocId, Id, Kind};
 
 /// The functions and types that the macros use.

@@ -33,8 +33,6 @@ pub use ssh_key::SshKey;
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-#[doc(hidden)]
-pub use crate::compat::secrets::*;
 pub use crate::sealing::{
     ParseSealedError, Plaintext, Sealed, SealingKey, SealingKeyPair, SecretLocation, WrapError,
     Wrapped,

@@ -34,8 +34,6 @@ mod workload;
 
 use std::{fmt, time::Duration};
 
-#[doc(hidden)]
-pub use crate::compat::sim::*;
 pub use action::Action;
 pub use closures::Test;
 pub use disk::Fault;

@@ -12,11 +12,9 @@ use crate::{
     clock::Timestamp,
     doc::{Compaction, Stored, StoredChange},
     id::{ChangeHash, DocId, Kind, ServerId},
-    record::Tombstone,
+    record::{Record, Tombstone},
     schema::{Schema, View},
 };
-#[doc(hidden)]
-pub use crate::{compat::store::*, record::Record};
 
 /// The state of a document without its changes, as a starting replica reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,11 +209,6 @@ pub trait Store: Send {
 
     /// Returns whether the document's tombstone is durable.
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error>;
-
-    knot_protocol::old_names! {
-        "has_tombstone"
-        fn is_buried(&mut self, doc: DocId) -> Result<bool, Error> { self.has_tombstone(doc) }
-    }
 
     /// Makes a transaction durable: it survives a crash and a power failure once this returns.
     fn commit(&mut self, transaction: &Transaction) -> Result<(), Error>;

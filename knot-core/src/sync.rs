@@ -15,8 +15,6 @@ pub(crate) mod presence;
 mod recent;
 mod tree;
 
-#[doc(hidden)]
-pub use crate::compat::sync::*;
 pub use anti_entropy::{AntiEntropy, Input, Output};
 pub use message::{DocChanges, DocHeads, Message, Updates, Want};
 pub use packed::{Buckets, Items, Nodes};

@@ -48,7 +48,6 @@ const MAX_USERS_SIZE: u64 = 64 << 10;
 /// Carries out the [`Boot`] of this container.
 pub fn enter() -> ExitCode {
     let entered = match take_boot() {
-        Some(Boot::Wait { status }) => Ok(ExitCode::from(status)),
         Some(Boot::Run { command, user, directory, environment }) => {
             run(&command, &user, &directory, &environment).map(|never| match never {})
         }

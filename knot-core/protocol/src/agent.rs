@@ -63,8 +63,6 @@ pub use self::{
         TerminalCreator, TerminalInfo, ToTerminal,
     },
 };
-#[doc(hidden)]
-pub use crate::compat::agent::*;
 use crate::{clock::Timestamp, generation::Generation, net::KeyFingerprint, version::Protocols};
 
 /// ALPN protocol name of an agent's connection.

@@ -13,7 +13,6 @@
 pub mod agent;
 pub mod backoff;
 pub mod clock;
-mod compat;
 pub mod generation;
 pub mod net;
 mod parse_error;

@@ -11,8 +11,6 @@ pub mod versions;
 
 use std::io;
 
-#[doc(hidden)]
-pub use crate::compat::wire::*;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

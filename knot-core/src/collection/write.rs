@@ -34,10 +34,10 @@ pub(super) enum Purpose {
     Assign,
     /// The document must be new.
     Create,
-    /// Resolves the conflict of a key. With `seen`, all its values must have one of these hashes.
+    /// Resolves the conflict of a key. Each of its values must have one of the hashes in `seen`.
     Resolve {
         key: String,
-        seen: Option<Vec<u64>>,
+        seen: Vec<u64>,
     },
 }
 
@@ -115,7 +115,7 @@ impl<F, O: Outcome> Call<F, O> {
             Purpose::Large => edit.make_large(),
             Purpose::Assign => edit.make_stale(),
             Purpose::Resolve { key, seen } => {
-                if let Err(refusal) = confirm(edit, key, seen) {
+                if let Err(refusal) = confirm(edit, key, &seen) {
                     self.refusal = Some(refusal);
                     return Err(refused());
                 }
@@ -135,17 +135,13 @@ impl<F, O: Outcome> Call<F, O> {
 }
 
 /// Ends the conflict of a key: writes its current value again, or leaves one of several items with one key.
-fn confirm<E: Editable>(
-    edit: &mut Edit<'_, E>,
-    key: String,
-    seen: Option<Vec<u64>>,
-) -> Result<(), Error> {
+fn confirm<E: Editable>(edit: &mut Edit<'_, E>, key: String, seen: &[u64]) -> Result<(), Error> {
     let twins = edit.resolve_twins(&key);
     let Some(conflict) = twins.as_ref().or(edit.conflict(&key)) else {
         return Err(Error::NoConflict(key));
     };
     Schema::new().with::<E>().known_rule(E::KIND, &key).map_err(EditError::from)?;
-    if seen.is_some_and(|seen| !conflict.iter().all(|one| seen.contains(&hash(&one.value)))) {
+    if !conflict.iter().all(|one| seen.contains(&hash(&one.value))) {
         return Err(Error::UnseenValue(key));
     }
     if twins.is_none() {

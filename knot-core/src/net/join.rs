@@ -30,8 +30,6 @@ use super::{
     known_peers::KnownPeer,
     tls,
 };
-#[doc(hidden)]
-pub use crate::compat::join::*;
 use crate::{
     agent::ServerAddress,
     id::{Author, DocId, Id},

@@ -72,8 +72,6 @@ use super::{
     action::{self, ActionKind},
     disk::Disk,
 };
-#[doc(hidden)]
-pub use crate::compat::quic::*;
 use crate::{
     agent::ServerAddress,
     clock::Timestamp,

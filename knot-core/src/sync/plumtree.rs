@@ -33,8 +33,6 @@ use rand::{SeedableRng as _, rngs::StdRng};
 use view::Link;
 
 use super::{message::Message, packed::Items, recent::Recent, tree::ItemKey};
-#[doc(hidden)]
-pub use crate::compat::plumtree::*;
 use crate::id::ServerId;
 
 /// The id of an update: its item, and 64 bits of the hash of the change or of the item's digest.

@@ -63,11 +63,6 @@ pub enum Boot {
         /// Variables in addition to those of the image. They are secret.
         environment: BTreeMap<String, String>,
     },
-    /// Run nothing, and exit. Deprecated: helpers read a stopped system at [`MOUNTED_ROOT`].
-    Wait {
-        /// The exit status.
-        status: u8,
-    },
 }
 
 /// Work on a system in a container that runs nothing else. The system is at [`MOUNTED_ROOT`], or at [`PACKED_PATH`].

@@ -11,8 +11,6 @@ use rustls::{
 use sha2::{Digest, Sha256};
 
 pub use super::public_key::KeyFingerprint;
-#[doc(hidden)]
-pub use crate::compat::keys::*;
 
 /// DER encoding of an Ed25519 key in PKCS#8 version 1 (RFC 8410, section 7), up to the 32 bytes of
 /// the seed.

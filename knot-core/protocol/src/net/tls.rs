@@ -29,8 +29,6 @@ use super::{
     keys::{KeyFingerprint, KeyPair},
     liveness::{KEEP_ALIVE, MAX_PAUSE},
 };
-#[doc(hidden)]
-pub use crate::compat::tls::*;
 
 /// A time within the validity of every certificate that knot creates (2033-05-18).
 const VALIDATION_TIME: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(2_000_000_000));

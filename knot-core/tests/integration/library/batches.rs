@@ -39,7 +39,6 @@ async fn a_batch_of_a_node_writes_everything_or_nothing() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "released programs call `resolve`")]
 async fn a_proposal_resolves_the_conflict_of_a_key() {
     let [one, other] = [(); 2].map(|()| replica(Schema::new().with::<Note>()));
     let write = async |notes: Collection<Note>, text: &'static str| {
@@ -51,8 +50,9 @@ async fn a_proposal_resolves_the_conflict_of_a_key() {
     write(other.all(), "a\nb\nC\n").await;
     exchange(&one, &other).await;
     let notes = one.all::<Note>();
+    let seen = notes.get("todo").unwrap();
     let merged = notes.propose("todo", Note::text).await.unwrap().unwrap();
-    notes.resolve("todo", "text", |note| note.text = merged).await.unwrap();
+    notes.resolve_seen(&seen, "text", |note| note.text = merged).await.unwrap();
     assert_eq!(notes.get("todo").unwrap().text, "A\nb\nC\n");
     assert_eq!(notes.propose("todo", Note::text).await.unwrap(), None);
 }

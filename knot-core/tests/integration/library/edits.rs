@@ -115,7 +115,6 @@ async fn an_edit_returns_the_callers_own_result() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "released programs call `resolve`")]
 async fn only_resolve_ends_a_conflict_with_the_current_value() {
     let [left, right] = flag_replicas();
     left.all::<Flag>().upsert("dark", |flag| flag.percent = 10).await.unwrap();
@@ -126,11 +125,11 @@ async fn only_resolve_ends_a_conflict_with_the_current_value() {
     flags.edit("dark", move |flag| (flag.percent, flag.on) = (shown, false)).await.unwrap();
     assert_eq!(flags.get("dark").unwrap().conflicts().count(), 1);
 
-    flags.resolve("dark", "percent", |_| ()).await.unwrap();
+    flags.resolve_seen(&flags.get("dark").unwrap(), "percent", |_| ()).await.unwrap();
     exchange(&left, &right).await;
     let flag = right.all::<Flag>().get("dark").unwrap();
     assert_eq!((flag.percent, flag.conflicts().count()), (shown, 0));
-    let again = flags.resolve("dark", "percent", |flag| flag.percent = 1).await;
+    let again = flags.resolve_seen(&flag, "percent", |flag| flag.percent = 1).await;
     assert!(matches!(again, Err(Error::NoConflict(_))));
 }
 

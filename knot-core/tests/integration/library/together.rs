@@ -155,11 +155,8 @@ async fn a_resolution_never_discards_a_value_that_arrived_after_the_read() {
     };
     let early = propose().await;
     exchange(a, c).await;
-    #[expect(deprecated, reason = "released programs call it")]
-    let by_key = boards.resolve("board", "text", write(&early)).await;
-    for refused in [by_key, boards.resolve_seen(&seen, "text", write(&early)).await] {
-        assert!(matches!(refused, Err(Error::UnseenValue(key)) if key == "text"));
-    }
+    let refused = boards.resolve_seen(&seen, "text", write(&early)).await;
+    assert!(matches!(refused, Err(Error::UnseenValue(key)) if key == "text"));
     boards.resolve_seen(&read(a), "text", write(&propose().await)).await.unwrap();
     assert_eq!((read(a).text.as_str(), read(a).conflicts().count()), ("A\n2\nB\n4\nC\n", 0));
 }

@@ -34,7 +34,6 @@ pub(super) enum Way {
     IfUnchanged,
     Batch,
     Resolve,
-    ResolveUnseen,
     Seed,
 }
 
@@ -47,7 +46,6 @@ impl Way {
         Self::IfUnchanged,
         Self::Batch,
         Self::Resolve,
-        Self::ResolveUnseen,
     ];
 }
 
@@ -101,8 +99,6 @@ impl<E: Version> Running<E> {
             Way::IfUnchanged => all.edit_if_unchanged(&self.doc(), change).await.map(drop),
             Way::Batch => self.0.batch(|batch| batch.edit::<E, ()>(KEY, change)).await.map(drop),
             Way::Resolve => all.resolve_seen(&self.doc(), "title", change).await.map(drop),
-            #[allow(deprecated)]
-            Way::ResolveUnseen => all.resolve(KEY, "title", change).await.map(drop),
             Way::Seed => all.seed(KEY, change).await.map(drop),
         }
     }

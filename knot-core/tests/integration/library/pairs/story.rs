@@ -160,7 +160,7 @@ impl Story {
     }
 
     fn edit(&mut self, side: Side, way: Way, change: (Op, Place, u8)) {
-        if matches!(way, Way::Resolve | Way::ResolveUnseen) {
+        if matches!(way, Way::Resolve) {
             self.prepare(Side::Narrow, Op::Title);
             self.prepare(Side::Wide, Op::Title);
             self.exchange(side);
