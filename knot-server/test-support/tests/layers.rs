@@ -24,7 +24,7 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates with several modules, and their directories.
-const CRATES: [(&str, &str); 27] = [
+const CRATES: [(&str, &str); 28] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-lasting", "knot-core/lasting"),
@@ -37,6 +37,7 @@ const CRATES: [(&str, &str); 27] = [
     ("knot-templates", "knot-server/spaces/templates"),
     ("knot-engine", "knot-server/spaces/engine"),
     ("knot-facts", "knot-server/spaces/facts"),
+    ("knot-git-gate", "knot-server/spaces/git-gate"),
     ("knot-reconciler", "knot-server/spaces/reconciler"),
     ("knot-drivers", "knot-server/spaces/drivers"),
     ("knot-server-monitoring", "knot-server/domain/monitoring"),

@@ -2,20 +2,20 @@
 //! of refs, and the space's diff. Also the git host's redirects, and its replies to batches of Git LFS.
 
 #[allow(dead_code)]
-#[path = "../../../../knot-server/spaces/facts/src/secrets/git/commands.rs"]
+#[path = "../../../../knot-server/spaces/git-gate/src/commands.rs"]
 mod commands;
 #[allow(dead_code)]
 #[path = "../../../../knot-server/spaces/facts/src/mask.rs"]
 mod mask;
 #[allow(dead_code)]
-#[path = "../../../../knot-server/spaces/facts/src/secrets/git/offers.rs"]
+#[path = "../../../../knot-server/spaces/git-gate/src/offers.rs"]
 mod offers;
 #[path = "../../../../knot-server/domain/rules/src/review/output.rs"]
 mod output;
 #[allow(dead_code)]
-#[path = "../../../../knot-server/spaces/facts/src/secrets/git/redirects.rs"]
+#[path = "../../../../knot-server/spaces/git-gate/src/redirects.rs"]
 mod redirects;
-#[path = "../../../../knot-server/spaces/facts/src/secrets/git/refs.rs"]
+#[path = "../../../../knot-server/spaces/git-gate/src/refs.rs"]
 mod refs;
 
 use knot_input::repository::Url;

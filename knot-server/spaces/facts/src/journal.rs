@@ -39,7 +39,6 @@ pub use self::{
     line::{Kind, Line, MAX_RAW_TEXT, Pushed, UNCONFIRMED, quote},
     mask::review_mask,
 };
-use crate::secrets::git::Recorder;
 
 /// An upper bound for one server's lines about a space as JSON, in bytes.
 pub const MAX_SIZE: u64 = 8 << 20;
@@ -106,12 +105,6 @@ impl Journals {
         if let Some(about) = found.and_then(|found| Line::about(replica, &found)) {
             self.add(space, about.with_event(event));
         }
-    }
-
-    /// Returns the recorder for a space's connections to the git gate.
-    pub fn for_git(&self, space: Id<Space>) -> Recorder {
-        let journals = self.clone();
-        Recorder::new(move |event| journals.add_event(space, event))
     }
 
     /// Returns this server's lines about a space, including those that were queued.

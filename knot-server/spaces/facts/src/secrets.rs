@@ -1,10 +1,9 @@
 //! The secrets and settings that a space gets from its owner and its template.
 //!
 //! The home passes on variables at a start, and keeps registry logins to itself. Tokens and
-//! signatures are [requested](answer) one at a time, from any server. The [git gate](git) uses a token
-//! without handing it out.
+//! signatures are [requested](answer) one at a time, from any server. The git gate, `knot-git-gate`, uses a
+//! token without handing it out.
 
-pub mod git;
 pub mod parameters;
 mod repairs;
 mod requests;
@@ -24,8 +23,8 @@ use knot_rights::principal::token_of;
 pub(crate) use self::scope::ever_given;
 pub use self::{
     repairs::remove_ended_consents,
-    requests::{RequestRate, answer, serve, serve_builder, serve_with},
-    scope::{Holder, Reach, in_scope, is_void},
+    requests::answer,
+    scope::{Holder, Reach, admit_to_gate, in_scope, is_void, specificity, url_of},
 };
 
 /// Maximum size of all variables of a space together, in bytes. With more, it might not start.
@@ -120,7 +119,7 @@ pub fn granted_values(keyring: &Keyring, space: &Space, kind: SecretKind) -> Vec
 }
 
 /// Opens the value of a secret, and logs a failure.
-fn open(keyring: &Keyring, secret: &Doc<Secret>) -> Option<Plaintext> {
+pub fn open(keyring: &Keyring, secret: &Doc<Secret>) -> Option<Plaintext> {
     let opened = keyring.open(Secret::location(secret.id()), &secret.value);
     opened
         .inspect_err(|error| tracing::warn!(secret = %secret.id(), %error, "cannot use a secret"))

@@ -13,7 +13,7 @@ use knot_core::agent::{
     credentials::{Reply, Request, Wanted},
     gate_events::{Event, PushOutcome},
 };
-use knot_facts::secrets::{answer, git};
+use knot_facts::secrets::answer;
 use knot_test_support::{commands::describe, engine::have_programs, forge::Forge, user::exec};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -65,11 +65,11 @@ impl Scene {
             format!("http://{}/{}", listener.local_addr().unwrap(), host.replace("://", "/"));
         let events = Arc::new(Mutex::new(Vec::new()));
         let (keyring, seen) = (server.app.keys.keyring().clone(), Arc::clone(&events));
-        let record = git::Recorder::new(move |event| seen.lock().push(event));
+        let record = knot_git_gate::Recorder::new(move |event| seen.lock().push(event));
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 stream.set_nodelay(true).ok();
-                tokio::spawn(git::serve(keyring.clone(), id, stream, record.clone()));
+                tokio::spawn(knot_git_gate::serve(keyring.clone(), id, stream, record.clone()));
             }
         });
         Self {

@@ -10,7 +10,7 @@ use knot_core::{
 };
 use knot_facts::{
     confinement,
-    secrets::{Holder, git, is_void},
+    secrets::{Holder, is_void},
 };
 use knot_input::repository::Url;
 use knot_server_state::{
@@ -98,12 +98,12 @@ fn repositories(
         let mut templates = templates.iter().filter_map(|id| app.replica.get(*id));
         if url.is_ssh() {
             return Err(format!("the git gate does not use SSH: name the HTTPS address of {url}"));
-        } else if !templates.any(|template| git::specificity(&template, &url).is_some()) {
+        } else if !templates.any(|template| knot_git_gate::specificity(&template, &url).is_some()) {
             return Err(format!(
                 "no template of this token allows {url}: ask an admin to add it to `repositories`"
             ));
         }
-        let tokens = git::tokens_for(&app.replica, caller.user, &url);
+        let tokens = knot_git_gate::tokens_for(&app.replica, caller.user, &url);
         if let Some(exposed) = tokens.iter().find(|token| given.contains(&token.id())) {
             return Err(format!(
                 "with the secret {}, the spaces could bypass the limits for {url}: leave that secret out",
@@ -123,7 +123,7 @@ fn branches(wanted: &Confinement) -> Result<BTreeSet<String>, String> {
         Err(format!("too many branches: name at most {MAX_GIT_ENTRIES}"))
     } else if wanted.repositories.is_empty() && !wanted.push.is_empty() {
         Err("these branches belong to no repository: name one".to_owned())
-    } else if !wanted.push.iter().all(|pattern| git::is_pattern(pattern)) {
+    } else if !wanted.push.iter().all(|pattern| knot_git_gate::is_pattern(pattern)) {
         Err("invalid branch: expected a name without refs/, which may end in `*`, such as bot/*"
             .to_owned())
     } else {

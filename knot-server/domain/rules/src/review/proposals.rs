@@ -14,10 +14,8 @@ use knot_core::{
     model::{Space, Token, User},
     replica::Doc,
 };
-use knot_facts::{
-    mask::Mask,
-    secrets::git::{self, Branches, matches_pattern},
-};
+use knot_facts::mask::Mask;
+use knot_git_gate::{Branches, matches_pattern};
 use knot_input::repository::Url;
 use knot_server_state::app::App;
 
@@ -292,7 +290,7 @@ impl Hosted {
             let listed = Err("the repository's address is not valid".to_owned());
             return Self::new(app, space, None, listed);
         };
-        let listed = git::branches(app.keys.keyring(), space, &url, pusher).await;
+        let listed = knot_git_gate::branches(app.keys.keyring(), space, &url, pusher).await;
         Self::new(app, space, Some(&url), listed)
     }
 

@@ -17,7 +17,8 @@ use knot_core::{
     model::{Space, User},
     replica::Doc,
 };
-use knot_facts::{mask::Mask, secrets::git::Relay};
+use knot_facts::mask::Mask;
+use knot_git_gate::Relay;
 use knot_input::repository::Url;
 use knot_server_state::app::App;
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};

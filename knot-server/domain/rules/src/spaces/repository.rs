@@ -10,7 +10,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::Platform;
-use knot_facts::secrets::git::specificity;
+use knot_git_gate::specificity;
 use knot_input::{
     Invalid,
     repository::{self as input, Address, Url},

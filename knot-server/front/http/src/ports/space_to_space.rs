@@ -1,7 +1,7 @@
 //! Forwards connections from one space to another. The first space's agent opens a stream, and this
 //! server connects it to the agent of the other space, if the owner may use both.
 //!
-//! An agent's requests for credentials and for the git gate arrive in the same way, and go to [`knot_facts::secrets`].
+//! An agent's requests for credentials and for the git gate arrive in the same way, and go to [`serve_agent`].
 //! Those about its own space go to [`inside`].
 
 use std::{iter::successors, sync::Arc, time::Duration};
@@ -13,7 +13,8 @@ use knot_core::{
     replica::Changed,
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_facts::secrets::{self, RequestRate};
+use knot_facts::secrets;
+use knot_git_gate::{Recorder, RequestRate, serve_agent};
 use knot_server_rules::spaces::inside;
 use knot_server_state::{
     access::Lookup,
@@ -56,13 +57,12 @@ async fn connect(app: &App, rate: &RequestRate, mut call: AgentStream) {
     if port == credentials::ANNOUNCEMENT.port {
         let (obstacle, streams) = (obstacle(app, &call), (call.send, call.receive));
         let (keyring, space) = (app.keys.keyring(), call.space);
-        let record = app.journals.get().map(|journals| journals.for_git(space));
+        let record = app.journals.get().map(|journals| Recorder::for_journal(journals, space));
         let reply_to = move |request: credentials::Request| async move {
             let reply = inside::answer(app, space, &request.wanted).await;
             reply.unwrap_or_else(|| secrets::answer(keyring, space, &request))
         };
-        return secrets::serve_with(keyring, rate, space, obstacle, streams, record, reply_to)
-            .await;
+        return serve_agent(keyring, rate, space, obstacle, streams, record, reply_to).await;
     }
     let (reader, writer, to) = match open(app, &call, port).await {
         Ok(opened) => opened,

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use knot_core::{
     id::Id,
-    model::{Secret, Space, Template, User},
+    model::{Secret, Space, Template, Token, User},
     replica::{Doc, Replica},
 };
 use knot_input::repository::{self, Prefix, Url};
@@ -118,6 +118,27 @@ pub(super) fn of_space(replica: &Replica, space: &Space) -> Vec<Doc<Secret>> {
     secrets
 }
 
+/// Returns a space and its confined token.
+///
+/// # Errors
+/// The space may not use the git gate at all.
+pub fn admit_to_gate(
+    replica: &Replica,
+    space: Id<Space>,
+) -> Result<(Doc<Space>, Doc<Token>), &'static str> {
+    let space = replica.get(space).ok_or("this space was deleted")?;
+    if space.confined_to.is_none() {
+        return Err(
+            "this space was taken over, so the git gate no longer serves it: restart it with `knot space restart`; git gets the owner's token only after `knot space consent`",
+        );
+    }
+    let may_lend = grants_hold(replica, &space) && space.shared_with().next().is_none();
+    let token = token_of(replica, &space).filter(|_| may_lend).ok_or(
+        "the confined token of this space is no longer valid: its owner can continue with `knot space take-over`",
+    )?;
+    Ok((space, token))
+}
+
 /// Returns the secrets whose values may be in the files of a space, whatever its rights are now. They include void and
 /// deleted secrets, and those that its token has listed.
 pub(crate) fn ever_given(replica: &Replica, space: &Space) -> Vec<Doc<Secret>> {
@@ -141,13 +162,13 @@ fn covers(secret: &Secret, template: Id<Template>, url: Option<&Url>) -> bool {
 }
 
 /// Returns the address of a space's repository.
-pub(super) fn url_of(space: &Space) -> Option<Url> {
+pub fn url_of(space: &Space) -> Option<Url> {
     Url::parse(&space.repository.as_ref()?.url).ok()
 }
 
 /// Returns the length of the longest prefix in a secret's scope that covers an address. `*` is no
 /// such prefix.
-pub(super) fn specificity(secret: &Secret, url: &Url) -> Option<usize> {
+pub fn specificity(secret: &Secret, url: &Url) -> Option<usize> {
     let prefixes = secret.repositories.iter().filter_map(|prefix| Prefix::parse(prefix).ok());
     let covering = prefixes.filter(|prefix| prefix.covers(url));
     covering.map(|prefix| prefix.specificity()).filter(|length| *length > 0).max()

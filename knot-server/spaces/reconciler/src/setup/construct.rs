@@ -14,7 +14,8 @@ use knot_core::{
 };
 use knot_devcontainer::{Config, Files, ImageConfig, Project, Reading, Recipe};
 use knot_engine::{ImageDetails, Images, InstanceSpec, Progress};
-use knot_facts::{failure::Failure, host_policy, secrets};
+use knot_facts::{failure::Failure, host_policy};
+use knot_git_gate::{Recorder, serve_builder};
 use knot_input::{
     address::HostPort,
     outgoing::{Entry, destination},
@@ -139,8 +140,8 @@ impl Setup<'_> {
     ) -> T {
         let credentials = async {
             let (keyring, connection) = (self.context.net.keyring(), &builder.helper.connection);
-            let record = self.context.journals.for_git(self.space.id());
-            secrets::serve_builder(keyring, self.space.id(), connection, &record).await;
+            let record = Recorder::for_journal(&self.context.journals, self.space.id());
+            serve_builder(keyring, self.space.id(), connection, &record).await;
             std::future::pending().await
         };
         tokio::select! {

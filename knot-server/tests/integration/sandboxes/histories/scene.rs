@@ -15,10 +15,7 @@ use knot_core::{
     secrets::Keyring,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use knot_facts::{
-    journal::{Holders, Journals, Line},
-    secrets::git,
-};
+use knot_facts::journal::{Holders, Journals, Line};
 use knot_test_support::forge::Forge;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -119,8 +116,8 @@ impl Scene {
         let serving = Arc::clone(&home);
         let gate = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let record = serving.lock().journals.for_git(space);
-                tokio::spawn(git::serve(keyring.clone(), space, stream, record));
+                let record = knot_git_gate::Recorder::for_journal(&serving.lock().journals, space);
+                tokio::spawn(knot_git_gate::serve(keyring.clone(), space, stream, record));
             }
         });
         let (agents, root) = (Arc::clone(&server.agents), directory.path().to_owned());

@@ -6,17 +6,43 @@
 //! Each change of a ref and each upload is an event. Downloads are summed. A connection records any other read, and any
 //! other refusal, only once.
 
-use std::{collections::HashSet, mem};
+use std::{collections::HashSet, mem, sync::Arc};
 
-use knot_core::agent::gate_events::{Event, PushOutcome};
+use knot_core::{
+    agent::gate_events::{Event, PushOutcome},
+    id::Id,
+    model::Space,
+};
+use knot_facts::journal::Journals;
 use parking_lot::Mutex;
 
-use super::{Recorder, commands::Command, offers::Object};
+use super::{commands::Command, offers::Object};
 
 /// Maximum number of events that one connection remembers.
 const MAX_SEEN: usize = 16;
 /// The number of downloads whose sum is recorded before their connection ends.
 const MAX_SUM: u64 = 1_000;
+
+/// Receives the fetches, pushes, uploads and refusals of one space.
+#[derive(Clone)]
+pub struct Recorder(Arc<dyn Fn(Event) + Send + Sync>);
+
+impl Recorder {
+    /// Passes each event to a function, which must not block.
+    pub fn new(record: impl Fn(Event) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(record))
+    }
+
+    /// Adds each event to the journal of a space.
+    pub fn for_journal(journals: &Journals, space: Id<Space>) -> Self {
+        let journals = journals.clone();
+        Self::new(move |event| journals.add_event(space, event))
+    }
+
+    fn note(&self, event: Event) {
+        (self.0)(event);
+    }
+}
 
 /// What a request does, as far as the gate has read it.
 pub(super) enum Subject {

@@ -1,28 +1,11 @@
-//! The git gate: serves the repositories of a confined token to its spaces, and adds the owner's git token.
-//!
-//! It runs in each server, and an agent passes git's connections to it. Everything on them may be hostile. The gate
-//! builds each request to a git host itself, and checks the rights again for each one.
-
-mod access;
-mod branches;
-mod commands;
-mod exchange;
-mod host;
-mod lfs;
-mod offers;
-mod push;
-mod record;
-mod redirects;
-mod refs;
-mod relay;
-mod route;
+//! Serves one HTTP connection of a space's git.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use knot_core::{agent::gate_events::Event, id::Id, model::Space, secrets::Keyring};
+use knot_core::{id::Id, model::Space, secrets::Keyring};
 use knot_input::repository::Url;
 use parking_lot::Mutex;
 use reqwest::Body;
@@ -31,42 +14,20 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-pub(super) use self::access::admit;
-use self::{
+use super::{
     access::Access,
     exchange::{MAX_BUFFER, fetch, list_refs, refuse, response},
     host::{Cause, Hosts, Refusal},
-    lfs::Lfs,
-    record::{Entry, Log, Subject},
-    route::{RECEIVE_PACK, Route},
-};
-pub use self::{
-    access::{specificity, tokens_for},
-    branches::branches,
-    commands::{is_pattern, matches_pattern},
-    refs::Branches,
-    relay::Relay,
+    lfs::{self, Lfs},
+    push,
+    record::{Entry, Log, Recorder, Subject},
+    route::{self, RECEIVE_PACK, Route},
 };
 
 /// How long one connection may last. The clone of a space has the same limit.
 const MAX_DURATION: Duration = Duration::from_secs(3_600);
 /// How often a running transfer checks its rights.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Receives the fetches, pushes, uploads and refusals of one space.
-#[derive(Clone)]
-pub struct Recorder(Arc<dyn Fn(Event) + Send + Sync>);
-
-impl Recorder {
-    /// Passes each event to a function, which must not block.
-    pub fn new(record: impl Fn(Event) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(record))
-    }
-
-    fn note(&self, event: Event) {
-        (self.0)(event);
-    }
-}
 
 /// Serves one HTTP connection of a space's git, until it ends or loses its rights.
 pub fn serve(

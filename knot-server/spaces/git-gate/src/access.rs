@@ -8,17 +8,13 @@ use std::cmp::Reverse;
 use knot_core::{
     agent::credentials,
     id::Id,
-    model::{Secret, SecretKind, Space, Template, Token, User},
+    model::{Secret, SecretKind, Space, Template, User},
     replica::{Doc, Replica},
     secrets::Keyring,
 };
+use knot_facts::secrets::{self, Holder, Reach, admit_to_gate, is_void};
 use knot_input::repository::{Prefix, Url};
-use knot_rights::{grants_hold, may_use_template, principal::token_of};
-
-use crate::secrets::{
-    open,
-    scope::{self, Holder, Reach, is_void},
-};
+use knot_rights::may_use_template;
 
 /// The right to use one repository.
 pub(super) struct Access {
@@ -36,9 +32,9 @@ pub fn tokens_for(replica: &Replica, user: Id<User>, url: &Url) -> Vec<Doc<Secre
     tokens.retain(|secret| {
         secret.secret_kind == Some(SecretKind::Token)
             && !is_void(replica, secret)
-            && scope::specificity(secret, url).is_some()
+            && secrets::specificity(secret, url).is_some()
     });
-    tokens.sort_by_cached_key(|secret| Reverse((scope::specificity(secret, url), secret.id())));
+    tokens.sort_by_cached_key(|secret| Reverse((secrets::specificity(secret, url), secret.id())));
     tokens
 }
 
@@ -48,28 +44,10 @@ pub fn specificity(template: &Template, url: &Url) -> Option<usize> {
     prefixes.filter(|prefix| prefix.covers(url)).map(|prefix| prefix.specificity()).max()
 }
 
-/// Returns a space and its confined token, or why it may not use the gate at all.
-pub(crate) fn admit(
-    replica: &Replica,
-    space: Id<Space>,
-) -> Result<(Doc<Space>, Doc<Token>), &'static str> {
-    let space = replica.get(space).ok_or("this space was deleted")?;
-    if space.confined_to.is_none() {
-        return Err(
-            "this space was taken over, so the git gate no longer serves it: restart it with `knot space restart`; git gets the owner's token only after `knot space consent`",
-        );
-    }
-    let may_lend = grants_hold(replica, &space) && space.shared_with().next().is_none();
-    let token = token_of(replica, &space).filter(|_| may_lend).ok_or(
-        "the confined token of this space is no longer valid: its owner can continue with `knot space take-over`",
-    )?;
-    Ok((space, token))
-}
-
 impl Access {
     pub(super) fn of(keyring: &Keyring, space: Id<Space>, wanted: &Url) -> Result<Self, String> {
         let replica = keyring.replica();
-        let (space, token) = admit(replica, space)?;
+        let (space, token) = admit_to_gate(replica, space)?;
         let mut named =
             token.repositories.iter().filter_map(|(url, id)| Some((Url::parse(url).ok()?, *id)));
         let (url, secret) = named.find(|(url, _)| url.same_repository(wanted)).ok_or_else(|| {
@@ -83,7 +61,7 @@ impl Access {
         })?;
         let branches = if Reach::of_owner(&space) != Reach::Always {
             let why = "a space of a pull request or a commit can only fetch its own repository: create one from a branch";
-            scope::url_of(&space).filter(|own| own.same_repository(&url)).ok_or(why)?;
+            secrets::url_of(&space).filter(|own| own.same_repository(&url)).ok_or(why)?;
             Err(why)
         } else if token.push.is_empty() {
             Err(
@@ -147,7 +125,8 @@ fn template_for(
 }
 
 fn login(keyring: &Keyring, secret: &Doc<Secret>) -> Result<credentials::Token, &'static str> {
-    let password = open(keyring, secret).and_then(|value| value.expose_text().map(str::to_owned));
+    let password =
+        secrets::open(keyring, secret).and_then(|value| value.expose_text().map(str::to_owned));
     let password = password.ok_or("this server cannot open the git token: try again")?;
     Ok(credentials::Token { name: secret.name.clone(), user: secret.login.clone(), password })
 }
