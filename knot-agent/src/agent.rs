@@ -142,7 +142,6 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let children = Children::default();
     let log_receiver = LogReceiver::bind().await;
     log_receiver.export_addresses(&mut environment);
-    crate::compat::add_old_variables(&mut environment);
     if let Some(zone) = &launch.time_zone {
         crate::time_zone::export(zone, &mut environment);
     }

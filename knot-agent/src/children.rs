@@ -153,32 +153,19 @@ impl Group {
     }
 }
 
-/// Ends process groups that have exceeded a time limit: sends SIGHUP, then SIGKILL to those that remain after [`GRACE`].
-///
-/// Calls `groups` repeatedly, because a shell may start another group in the meantime.
-pub async fn hang_up(mut groups: impl FnMut() -> Vec<Group>) {
-    let mut seen: Vec<Group> = Vec::new();
+/// Ends a process group that has exceeded a time limit: sends SIGHUP, and SIGKILL if it remains after [`GRACE`].
+pub async fn hang_up(group: Group) {
     let deadline = Instant::now() + GRACE;
-    loop {
-        for group in groups() {
-            if !seen.contains(&group) {
-                group.signal(Signal::HUP);
-                // A stopped process handles SIGHUP only after SIGCONT.
-                group.signal(Signal::CONT);
-                seen.push(group);
-            }
-        }
-        if seen.iter().all(|group| group.is_empty()) {
+    group.signal(Signal::HUP);
+    // A stopped process handles SIGHUP only after SIGCONT.
+    group.signal(Signal::CONT);
+    while !group.is_empty() {
+        if Instant::now() >= deadline {
+            tracing::debug!("killing processes that did not end after SIGHUP");
+            group.signal(Signal::KILL);
             return;
         }
-        if Instant::now() >= deadline {
-            break;
-        }
         sleep(POLL_INTERVAL).await;
-    }
-    tracing::debug!(groups = seen.len(), "killing processes that did not end after SIGHUP");
-    for group in seen {
-        group.signal(Signal::KILL);
     }
 }
 

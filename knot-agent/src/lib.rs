@@ -52,7 +52,6 @@ pub mod bind_volume;
 mod builder;
 pub mod checks;
 pub mod children;
-mod compat;
 mod credentials;
 mod detached;
 mod disk;

@@ -126,14 +126,6 @@ impl Control {
     pub fn close(&self) {
         self.terminal.iter().for_each(Pty::close);
     }
-
-    /// Ends the command, and the foreground groups of its terminal, within a bounded time.
-    #[deprecated = "processes outlive their session: use `close`"]
-    pub async fn hang_up(self) {
-        let foreground = || self.terminal.as_ref().and_then(Pty::foreground);
-        let groups = || std::iter::once(self.group).chain(foreground()).collect();
-        crate::children::hang_up(groups).await;
-    }
 }
 
 /// Starts the command that `spec` describes.

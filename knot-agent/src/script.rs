@@ -174,7 +174,7 @@ impl Job {
             return self.finished().await;
         }
         let group = self.child.group();
-        hang_up(|| vec![group]).await;
+        hang_up(group).await;
         Err(Error::Cancelled)
     }
 

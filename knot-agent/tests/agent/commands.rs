@@ -162,8 +162,8 @@ async fn commands_get_the_sessions_environment_without_secrets() {
     let lines: Vec<_> = text.lines().collect();
     assert!(lines.contains(&"COLOUR=green") && lines.contains(&"KNOT_SPACE=calm-otter"), "{text}");
     assert!(!text.contains("KNOT_AGENT_LAUNCH"), "{text}");
-    let value = |name: &str| lines.iter().find_map(|line| line.strip_prefix(name)).unwrap();
-    assert_eq!(value("KNOT_LOG="), value("KNOT_LOG_ADDRESS="), "the deprecated name");
+    let address = lines.iter().find_map(|line| line.strip_prefix("KNOT_LOG_ADDRESS=")).unwrap();
+    assert!(!lines.contains(&format!("KNOT_LOG={address}").as_str()), "that is a filter: {text}");
     open = command(&["pwd"]);
     open.directory = Some("/usr".to_owned());
     assert_eq!(run(&link, &open).await.output, b"/usr\n");
