@@ -6,7 +6,7 @@ use askama::{Template, filters::HtmlSafe};
 use axum::{
     extract::Path,
     http::header,
-    response::{IntoResponse as _, Redirect, Response},
+    response::{IntoResponse as _, Response},
 };
 use knot_server_http::html::html;
 use pulldown_cmark::{Alignment, Event, Options, Parser, Tag, TagEnd};
@@ -15,9 +15,6 @@ use super::{Chrome, ErrorPage, visitor::Visitor};
 
 /// The files of `docs/src`, by their paths in it.
 static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/manual.rs"));
-
-/// The configuration of mdbook, which has the former addresses of pages.
-const BOOK: &str = include_str!("../../../../docs/book.toml");
 
 /// Precedes the anchor of each heading, which could otherwise equal an id of the sidebar.
 const ANCHOR: &str = "section-";
@@ -51,21 +48,11 @@ pub(super) async fn page(Visitor { chrome, .. }: Visitor, Path(name): Path<Strin
         return ([(header::CONTENT_TYPE, "image/png")], image).into_response();
     }
     let Some(markdown) = text(&name) else {
-        return match successor(&name) {
-            Some(address) => Redirect::temporary(&address).into_response(),
-            None => ErrorPage::not_found(chrome).into_response(),
-        };
+        return ErrorPage::not_found(chrome).into_response();
     };
     let title = markdown.lines().next().unwrap_or_default().replace(['#', '`'], "");
     let chapter = Chapter { name: &name, markdown };
     html(&ManualPage { chrome, title: title.trim().to_owned(), chapter })
-}
-
-/// Returns the address that has replaced a page of an earlier release.
-fn successor(name: &str) -> Option<String> {
-    let key = format!("\"/{name}.html\" = \"");
-    let link = BOOK.lines().find_map(|line| line.strip_prefix(&key)?.strip_suffix('"'))?;
-    Some(Chapter { name, markdown: "" }.address(&link.replace(".html", ".md")))
 }
 
 fn file(name: &str) -> Option<&'static [u8]> {
