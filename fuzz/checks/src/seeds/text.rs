@@ -90,7 +90,7 @@ pub(super) fn template_files() -> Vec<Vec<u8>> {
         "parameters: {p: {}}\nstartup_script: |\n  a \"$(b ${{ .param.p }})\" <<E\n  ${{ .param.p }}\n  E",
         "parameters: {p: {}}\ncommand: [sh, -c, \"eval 'a ${{ .param.p | quote }}'\"]",
         "health: {check: 'tcp:80', interval: 30s}\nschedule: {fri: 22:00-06:00, start: true}",
-        "'idle_stop': 1h # deprecated\nlinks: 3\nparameters: {n: {type: number, least: 1}}",
+        "'idle_timeout': 1h # quoted\nagent_links: 3\nparameters: {n: {type: number, min: 1}}",
         "x-a: &a [A=b, {name: B, value: c}]\nenvironment: *a\nzones: a, b\nports:\n---",
         "command: cd /a && b \"$C\"\nvolumes: [a:/a/]\nschedule: {Sat-mon: 9am-5pm}\nmemory: 1.5Gi",
         "repositories: ['*', a.example/b]\ndevcontainer: true\nallow_sudo: true\nruntime: c",

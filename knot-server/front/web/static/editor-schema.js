@@ -85,8 +85,7 @@ function valuesAt(path) {
 }
 
 function keysAt(state, parents) {
-  const fields = schemasAt(parents).flatMap((form) => Object.entries(form.properties ?? {}));
-  const names = fields.filter(([, field]) => !field.deprecated).map(([name]) => name);
+  const names = schemasAt(parents).flatMap((form) => Object.keys(form.properties ?? {}));
   const text = `\n${state.doc}`;
   return names.filter((name) => parents.length > 0 || !text.includes(`\n${name}:`)).map((label) => {
     const forms = schemasAt([...parents, label]);

@@ -5,7 +5,6 @@
 //! checks too.
 
 mod comments;
-mod compat;
 mod convert;
 mod error;
 mod extensions;
@@ -62,7 +61,7 @@ pub fn parse(text: &str) -> Result<ParsedFile, InvalidFile> {
         Some(position) => located(&text, Problem::at(&text, position, &why)),
         None => InvalidFile::new(why),
     })?;
-    let text = &compat::rename(&text);
+    let text = text.as_str();
     let File(form) = serde_saphyr::from_str_with_options(text, options()).map_err(|error| {
         if let Some(problem) = knot_yaml::problem(text) {
             return located(text, problem);

@@ -43,7 +43,6 @@ pub fn schema(icons: &[&str]) -> Value {
         }
     }
     make_references_local(&mut schema);
-    super::compat::describe(&mut schema);
     schema
 }
 

@@ -14,7 +14,7 @@ pub(super) fn page() -> String {
 fn section(schema: &Value, object: &Value, prefix: &str) -> String {
     let (mut rows, mut below) = (Vec::new(), String::new());
     let fields = object["properties"].as_object().unwrap();
-    let mut fields = Vec::from_iter(fields.iter().filter(|(_, field)| field["deprecated"] != true));
+    let mut fields = Vec::from_iter(fields);
     fields.sort_by_key(|(name, _)| *name);
     for (name, field) in fields {
         let path = format!("{prefix}{name}");
