@@ -5,7 +5,6 @@
 
 #![forbid(unsafe_code)]
 
-mod compat;
 pub mod dev;
 pub mod node;
 pub mod routes;

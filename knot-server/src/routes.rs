@@ -16,24 +16,14 @@ use knot_server_handlers::{
     api::{activity, certificates, download, endpoints, health},
     scim,
 };
-use knot_server_http::{
-    http::{body, causality, compression, controls, copies, etag, trace},
-    steps::before,
-};
+use knot_server_http::http::{body, causality, compression, controls, copies, etag, trace};
 use knot_server_pages::{self as pages, sign_in};
 use knot_server_rules::accounts::providers::SCIM_PATH;
 use knot_server_state::app::App;
 use knot_server_views::feed::Feed;
 
-use crate::compat;
-
 /// Returns the routes of everything that a server serves over HTTP.
 pub fn router(app: App) -> Router {
-    before(current(app), compat::requests::translate)
-}
-
-/// Returns the routes without their deprecated names.
-pub(crate) fn current(app: App) -> Router {
     let (compressor, feed) = (compression::Compressor::default(), Feed::default());
     let shared = Shared { app: app.clone(), compressor, feed };
     Router::new()

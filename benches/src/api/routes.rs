@@ -132,7 +132,6 @@ async fn set_up_backups(population: &Population) -> BenchResult<()> {
 fn print_missing(lines: &[&String]) -> BenchResult<()> {
     let requested = lines.iter().map(|line| route_of(line)).collect::<BenchResult<Vec<_>>>()?;
     let mut routes = operations()?;
-    routes.retain(|(.., operation)| operation.get("deprecated").is_none());
     let total = routes.len();
     routes.retain(|(method, route, _)| {
         !requested.iter().any(|(other, path)| other == method && is_of_route(path, route))

@@ -23,7 +23,7 @@ use super::{
     Error, Node, Stop, addresses, alarms, api_backend, backups, enabled_drivers, http::Listeners,
     keeper_drills, kept, outside, peer_queries, storage, trials,
 };
-use crate::{compat, routes};
+use crate::routes;
 
 /// How long terminals, commands and SSH connections may take to end.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -220,9 +220,8 @@ async fn update_own_document(
 fn router(node: &Node, app: &App) -> Router {
     let shared =
         Arc::new((node.clone(), app.clone(), ports::Hosts::of(app), storage::Room::default()));
-    before(routes::current(app.clone()), |request, next| async move {
+    before(routes::router(app.clone()), |request, next| async move {
         let (node, app, hosts, room) = &*shared;
-        let next = |request| compat::requests::translate(request, next);
         let next = |request| storage::admit(node, app, room, request, next);
         ports::dispatch(hosts.as_ref(), request, next).await
     })

@@ -57,8 +57,6 @@ const CRATES: [(&str, &str); 28] = [
 
 /// The modules whose submodules may import each other. Documents refer to each other by typed ids, in both directions.
 const INTERWOVEN: [(&str, &str); 1] = [("knot-core", "model")];
-/// The module with the paths of earlier releases. They lead in every direction, and only other crates use them.
-const COMPAT: &str = "compat";
 
 #[test]
 fn modules_form_layers() {
@@ -131,8 +129,7 @@ fn modules(source: &Path) -> impl Iterator<Item = (String, PathBuf)> {
 /// Returns the source files of a crate by their modules, without tests.
 fn read_crate(directory: &str) -> BTreeMap<Parts, Source> {
     let source = workspace().join(directory).join("src");
-    let modules = modules(&source).filter(|(module, _)| module != COMPAT);
-    let mut paths: Vec<_> = modules.map(|(_, path)| path).collect();
+    let mut paths: Vec<_> = modules(&source).map(|(_, path)| path).collect();
     // For the names that the root imports.
     paths.push(source.join("lib.rs"));
     let mut files = BTreeMap::new();

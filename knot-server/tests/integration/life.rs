@@ -152,7 +152,7 @@ fn take_tour(tour: &str, engine: Option<&Engine>) {
 
 fn play_stories(engine: Option<&Engine>) {
     budget::take_servers(3);
-    let _logs = env::var("KNOT_LOG").map(|level| Telemetry::start(LogFormat::Text, &level));
+    let _logs = env::var("KNOT_LOG").map(|level| Telemetry::start(None, LogFormat::Text, &level));
     let ground = (Ports::new(), engine);
     if let Ok(story) = env::var("KNOT_LIFE_STORY") {
         let result = play(&story.parse().unwrap(), ground, true);

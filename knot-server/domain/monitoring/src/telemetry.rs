@@ -1,7 +1,6 @@
 //! Logs as text or JSON, and OpenTelemetry traces.
 
 mod collector;
-mod former_targets;
 mod queue;
 mod spans;
 mod variables;
@@ -9,7 +8,6 @@ mod variables;
 use std::{
     env,
     io::{self, IsTerminal as _},
-    net::SocketAddr,
     path::PathBuf,
 };
 
@@ -65,28 +63,16 @@ pub struct Telemetry(Option<SdkTracerProvider>);
 
 impl Telemetry {
     /// Sets up logs and traces for this process. `level` applies unless `KNOT_LOG` is set. Must be
-    /// called outside a tokio runtime.
+    /// called outside a tokio runtime. A `server` has its name in its traces, and never waits for its stderr.
     ///
     /// # Errors
     /// The settings for traces are invalid.
-    pub fn start(format: LogFormat, level: &str) -> Result<Self, ExporterBuildError> {
-        Self::start_as(None, format, level)
-    }
-
-    /// Like [`Telemetry::start`], with the server's name for its traces. A server never waits for its stderr.
-    ///
-    /// # Errors
-    /// The settings for traces are invalid.
-    pub fn start_as(
+    pub fn start(
         server: Option<&str>,
         format: LogFormat,
         level: &str,
     ) -> Result<Self, ExporterBuildError> {
-        // Inside a space, the variable is also the deprecated name of `KNOT_LOG_ADDRESS`.
-        let filter =
-            env::var(FILTER_VARIABLE).ok().filter(|text| text.parse::<SocketAddr>().is_err());
-        let filter =
-            filter.and_then(|text| EnvFilter::try_new(former_targets::translate(&text)).ok());
+        let filter = env::var(FILTER_VARIABLE).ok().and_then(|text| EnvFilter::try_new(text).ok());
         let filter = filter.unwrap_or_else(|| EnvFilter::new(level));
         // At trace level, bollard logs request bodies, which contain the keys of agents.
         // rustic logs the names of users' files, and warns about what knot reports itself.

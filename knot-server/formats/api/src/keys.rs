@@ -20,7 +20,6 @@ pub struct KeyRestriction {
 
 /// An SSH key of a user, or an SSH certificate authority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct SshKey {
     /// `SHA256:` and base64, as `ssh-keygen -l` prints it.
     pub fingerprint: String,

@@ -44,7 +44,6 @@ mod behind;
 mod cluster_backups;
 mod command_sign_in;
 #[doc(hidden)]
-pub mod compat;
 mod continuation;
 mod counted;
 mod editor;
@@ -159,7 +158,6 @@ impl fmt::Display for ServerState {
 
 /// A server of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct Server {
     /// The server's identifier.
     pub id: String,

@@ -78,7 +78,6 @@ impl fmt::Display for Observed {
 
 /// A space: a user's development environment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct Space {
     /// The space's identifier.
     pub id: String,
@@ -385,7 +384,6 @@ pub struct GenerationLogs {
 
 /// The result of a space's health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct Health {
     /// Whether the space is healthy.
     pub healthy: bool,

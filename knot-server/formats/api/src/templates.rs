@@ -18,7 +18,6 @@ pub fn short(hash: &str) -> String {
 
 /// A template, from which spaces are created.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct Template {
     /// The template's identifier.
     pub id: String,
@@ -137,7 +136,6 @@ impl Template {
 
 /// A value that users set for each space.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct TemplateParameter {
     /// The parameter's name.
     pub name: String,
@@ -172,7 +170,6 @@ pub struct InvalidMerge {
 
 /// An invalid field of a template.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct InvalidField {
     /// The field, such as `volumes/data`.
     pub field: String,

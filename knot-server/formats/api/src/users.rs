@@ -39,7 +39,6 @@ pub struct SignedIn {
 
 /// A user account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")] // `compat` adds deprecated fields.
 pub struct User {
     /// The user's identifier.
     pub id: String,

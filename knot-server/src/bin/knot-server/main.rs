@@ -8,7 +8,6 @@ mod addresses;
 mod authorities;
 mod backup;
 mod commands;
-mod compat;
 mod doctor;
 mod guide;
 mod keepers;
@@ -320,7 +319,7 @@ fn main() -> ExitCode {
         }
         _ => None,
     };
-    let telemetry = match Telemetry::start_as(server.as_deref(), arguments.log_format, level) {
+    let telemetry = match Telemetry::start(server.as_deref(), arguments.log_format, level) {
         Ok(telemetry) => telemetry,
         Err(error) => {
             return fail(&format!("cannot set up traces: {error}; check the variables OTEL_*"));
@@ -341,10 +340,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns all commands and options, including the deprecated ones.
+/// Returns all commands and options.
 fn definition() -> clap::Command {
-    let is_set = |variable: &str| std::env::var_os(variable).is_some();
-    guide::HELP.with_examples(compat::with_old_names(Arguments::command(), is_set))
+    guide::HELP.with_examples(Arguments::command())
 }
 
 /// Parses the command line, including the program's name.

@@ -1,5 +1,6 @@
 //! Tests of both programs' help, and of what the manual says about them.
 
+mod baseline;
 mod help;
 mod quoted;
 mod reference;

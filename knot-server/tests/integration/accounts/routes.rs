@@ -57,15 +57,14 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Returns all routes in the OpenAPI description, except those that are aliases of others.
+    /// Returns all routes in the OpenAPI description.
     pub(crate) fn all() -> Vec<Self> {
         let description = serde_json::to_value(knot_server_handlers::api::openapi()).unwrap();
         let mut paths: Vec<_> = description["paths"].as_object().unwrap().iter().collect();
         paths.sort_by_key(|(path, _)| *path);
         let routes = paths.into_iter().flat_map(|(path, methods)| {
             METHODS.into_iter().filter_map(move |method| {
-                let operation = methods.get(method.as_str().to_lowercase());
-                let operation = operation.filter(|operation| operation["deprecated"] != true)?;
+                let operation = methods.get(method.as_str().to_lowercase())?;
                 let path = path.strip_prefix("/api/v1").unwrap().to_owned();
                 let is_websocket = operation["responses"].get("101").is_some();
                 Some(Self { method, path, is_websocket })

@@ -272,39 +272,6 @@ async fn terminals_can_be_listed_renamed_and_ended() {
     assert_eq!(open, Open::End(TERMINAL));
 }
 
-#[tokio::test]
-async fn a_viewer_with_the_deprecated_names_gets_them_back() {
-    let (server, root) = server_with_space().await;
-    let open = async || {
-        let mut socket = root.socket(&format!("/spaces/web/terminals/{TERMINAL}")).await;
-        let view = json!({
-            "make": {"name": "build"}, "viewer": Uuid::from_u128(8),
-            "size": {"columns": 80, "rows": 24}, "from": 5, "sent": 2,
-        });
-        socket.send(Message::text(view.to_string())).await.unwrap();
-        socket
-    };
-    let mut socket = open().await;
-    let (mut agent, attach) = attached(&server, Some(5), 2).await;
-    assert_eq!((attach.resume_at, attach.acked), (Some(5), 2));
-    assert_eq!(attach.create.unwrap().name, "build");
-    let position = &next_json(&mut socket).await["attached"];
-    let position = ["from", "head", "taken", "leads"].map(|name| &position[name]);
-    assert_eq!(json!(position), json!([5, 0, 2, true]));
-
-    socket.send(Message::text(r#"{"shown":0}"#)).await.unwrap();
-    socket.send(Message::binary(&b"c"[..])).await.unwrap();
-    assert_eq!(receive(&mut agent).await, input(2, "c"));
-    send(&mut agent, &FromTerminal::Ack(3)).await;
-    assert_eq!(next_json(&mut socket).await, json!({"taken": 3}));
-    send(&mut agent, &FromTerminal::Active(false)).await;
-    assert_eq!(next_json(&mut socket).await, json!({"leads": false}));
-
-    let disabled = "name: rust\nplatform: docker\nimage: busybox\nfeatures: {terminal: false}\n";
-    root.apply(disabled).await.ok();
-    assert_eq!(next_json(&mut open().await).await["over"]["reason"], "turned_off");
-}
-
 /// Returns a server with the space `web` of a confined token, the token's owner, its client and its path.
 async fn server_with_confined_space() -> (Server, Client, Client, String) {
     let server = start_server().await;

@@ -46,7 +46,7 @@ impl Modify for Common {
     }
 }
 
-/// Returns the description of these endpoints, and of their deprecated names.
+/// Returns the description of these endpoints.
 pub(super) fn of(endpoints: &[Endpoint]) -> utoipa::openapi::OpenApi {
     let (mut openapi, mut schemas) = (Described::openapi(), Schemas::new());
     for endpoint in endpoints {
@@ -61,7 +61,6 @@ pub(super) fn of(endpoints: &[Endpoint]) -> utoipa::openapi::OpenApi {
         (endpoint.schemas)(&mut schemas);
     }
     openapi.components.get_or_insert_default().schemas.extend(schemas);
-    knot_api::compat::describe(&mut openapi);
     list_codes(&mut openapi);
     openapi
 }

@@ -94,7 +94,6 @@ pub(super) fn to_space(headers: &mut HeaderMap, from: &ForwardedInfo<'_>) -> Opt
         headers.remove(name);
     }
     headers.remove(knot_api::CAUSALITY_HEADER);
-    headers.remove(knot_api::compat::OLD_CAUSALITY_HEADER);
     if headers.get(AUTHORIZATION).is_some_and(is_knot_token) {
         headers.remove(AUTHORIZATION);
     }
@@ -285,7 +284,6 @@ mod tests {
             ("authorization", "Bearer knot_secret"),
             ("knot-authorization", "Bearer knot_secret"),
             ("knot-causality-token", "secret"),
-            ("knot-token", "secret"),
             ("connection", "close, X-Private"),
             ("x-private", "secret"),
             ("x-forwarded-for", "1.2.3.4"),

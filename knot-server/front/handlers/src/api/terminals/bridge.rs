@@ -13,11 +13,8 @@ use futures_util::{
     SinkExt as _, StreamExt as _,
     stream::{SplitSink, SplitStream},
 };
-use knot_api::{
-    compat::Dialect,
-    terminals::{
-        Attached, ClientMessage, Closed, Reason, ServerMessage, Snapshot, TerminalSize, WINDOW,
-    },
+use knot_api::terminals::{
+    Attached, ClientMessage, Closed, Reason, ServerMessage, Snapshot, TerminalSize, View, WINDOW,
 };
 use knot_core::{
     agent::{self, FromTerminal, MAX_TERMINAL_NAME, Refusal, ToTerminal},
@@ -96,7 +93,6 @@ struct ViewerPosition {
 
 /// The client's side of the connection, which both directions use.
 struct Client {
-    dialect: Dialect,
     activity: ClientActivity,
     input: Input,
     recorder: Recorder,
@@ -138,14 +134,12 @@ impl Bridge {
     /// Runs the connection until the terminal or the client ends it.
     pub(super) async fn run(self, mut socket: WebSocket) {
         let _counted = METRICS.terminals.enter();
-        // Even a refusal must use the names of the viewer's first message.
         let first = receive_text(&mut socket).await;
-        let dialect = first.as_deref().map(Dialect::of).unwrap_or_default();
         let attach =
             match access::check_feature(&self.app.replica, &self.space, Feature::Terminal).await {
                 Ok(()) => match self.app.drain_reason() {
                     Some(reason) => Err(draining(reason, self.failover)),
-                    None => parse_attach(first.as_deref(), dialect, self.terminal),
+                    None => parse_attach(first.as_deref(), self.terminal),
                 },
                 Err(disabled) => Err(closed(Reason::FeatureDisabled, disabled.to_string())),
             };
@@ -156,7 +150,6 @@ impl Bridge {
                     confined::claim_terminal(new);
                 }
                 let client = Client {
-                    dialect,
                     activity: ClientActivity::default(),
                     input: Input::new(attach.acked, attach.size),
                     recorder: Recorder::terminal(&self.app, &self.caller, &self.space, &attach),
@@ -184,7 +177,7 @@ impl Bridge {
             Err(end) => end,
         };
         if let End::Closed(last) = end {
-            close(sink, stream, dialect, last).await;
+            close(sink, stream, last).await;
         }
     }
 
@@ -300,7 +293,7 @@ impl ViewerPosition {
         pings: &mut Interval,
     ) -> Result<End, String> {
         for message in self.attached(attached, client) {
-            if let Err(end) = send(sink, client.dialect, &message).await {
+            if let Err(end) = send(sink, &message).await {
                 return Ok(end);
             }
         }
@@ -397,7 +390,7 @@ impl ViewerPosition {
             FromTerminal::Stopping => return Err(closed(Reason::SpaceStopped, SPACE_STOPPED)),
             FromTerminal::Replaced => return Err(closed(Reason::Replaced, VIEWER_REPLACED)),
         };
-        Ok(Message::text(client.dialect.format(&message)))
+        Ok(to_text(&message))
     }
 }
 
@@ -423,7 +416,7 @@ impl Client {
                         return closed(Reason::Refused, error.to_string());
                     }
                 }
-                Message::Text(text) => match self.dialect.parse_message(&text) {
+                Message::Text(text) => match serde_json::from_str(&text) {
                     Ok(ClientMessage::Resize(size)) => self.input.resize(to_agent(size)),
                     Ok(ClientMessage::Ack(acked)) => {
                         self.acked_output.send_replace(acked);
@@ -489,16 +482,12 @@ async fn receive_text(socket: &mut WebSocket) -> Option<Utf8Bytes> {
 }
 
 /// Returns the request to attach that the client's first message makes.
-fn parse_attach(
-    text: Option<&str>,
-    dialect: Dialect,
-    terminal: Uuid,
-) -> Result<agent::Attach, End> {
+fn parse_attach(text: Option<&str>, terminal: Uuid) -> Result<agent::Attach, End> {
     let invalid = |why: String| closed(Reason::Refused, why);
     let Some(text) = text else {
         return Err(invalid("expected a `TerminalView` as the first message, as text".to_owned()));
     };
-    let view = dialect.parse_view(text).map_err(|error| {
+    let view: View = serde_json::from_str(text).map_err(|error| {
         invalid(format!("the first message is not a valid `TerminalView` ({error})"))
     })?;
     let create = view.create.map(|new| agent::NewTerminal {
@@ -542,16 +531,20 @@ fn to_agent(size: TerminalSize) -> agent::TerminalSize {
     agent::TerminalSize { columns: size.columns, rows: size.rows }
 }
 
-async fn send(sink: &mut Sink, dialect: Dialect, message: &ServerMessage) -> Result<(), End> {
-    sink.send(Message::text(dialect.format(message))).await.map_err(|_| End::Client)
+fn to_text(message: &ServerMessage) -> Message {
+    Message::text(serde_json::to_string(message).unwrap_or_default())
+}
+
+async fn send(sink: &mut Sink, message: &ServerMessage) -> Result<(), End> {
+    sink.send(to_text(message)).await.map_err(|_| End::Client)
 }
 
 /// Sends the last message, and waits until the client has closed its end: dropping a connection with unread bytes may
 /// lose the message.
-async fn close(mut sink: Sink, mut stream: Stream, dialect: Dialect, last: Closed) {
+async fn close(mut sink: Sink, mut stream: Stream, last: Closed) {
     let code = last.reason.close_code();
     let closed = async {
-        send(&mut sink, dialect, &ServerMessage::Closed(last)).await.ok()?;
+        send(&mut sink, &ServerMessage::Closed(last)).await.ok()?;
         let frame = CloseFrame { code, reason: "closed".into() };
         sink.send(Message::Close(Some(frame))).await.ok()?;
         while let Some(Ok(_)) = stream.next().await {}

@@ -6,8 +6,6 @@
 //! there, so each write also gets one of several small cookies.
 //!
 //! With these cookies, the headers of a response can exceed 4 KiB. So a proxy must accept 32 KiB.
-//!
-//! Release `0fe145f` used the cookie `knot_seen`. Servers ignore it, and give its browsers the current cookies.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 

@@ -15,7 +15,7 @@ pub(super) fn page() -> String {
     directories.extend(["knot-agent", "knot-server"]);
     directories.sort_unstable();
     let mut page =
-        "The modules directly below `src` of each crate, except for `compat`, which has deprecated names. The [architecture](architecture.md) explains the layers.\n\n"
+        "The modules directly below `src` of each crate. The [architecture](architecture.md) explains the layers.\n\n"
             .to_owned();
     for directory in directories {
         let manifest = manifest(directory);
@@ -32,7 +32,7 @@ fn modules(directory: &str) -> Vec<[String; 2]> {
     let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let mut names =
         Vec::from_iter(names.filter_map(|name| Some(name.strip_suffix(".rs")?.to_owned())));
-    names.retain(|name| !["lib", "main", "tests", "compat"].contains(&name.as_str()));
+    names.retain(|name| !["lib", "main", "tests"].contains(&name.as_str()));
     names.sort();
     let row = |name| [format!("`{name}`"), purpose(&format!("{directory}/src/{name}.rs"))];
     names.into_iter().map(row).collect()

@@ -1,15 +1,12 @@
-//! Compares both command lines with those of each release, in `tests/releases/COMMIT/commands.txt`.
+//! Compares both command lines with those of the baseline, in `tests/releases/COMMIT/commands.txt`.
 
 use std::{fs, path::Path};
 
-use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
+use clap::{Arg, Command};
 
-use super::with_old_names;
-use crate::Arguments;
-
-/// Returns today's programs, as they are if `is_set` tells which variables are set.
-fn programs(is_set: impl Fn(&str) -> bool) -> [Command; 2] {
-    [knot_cli::definition(), with_old_names(Arguments::command(), is_set)].map(|mut program| {
+/// Returns both programs, with the options that their commands inherit.
+fn programs() -> [Command; 2] {
+    [knot_cli::definition(), crate::definition()].map(|mut program| {
         program.build();
         program
     })
@@ -69,45 +66,15 @@ fn faults(programs: &[Command], line: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_command_lines_of_all_releases_still_work() {
+fn the_command_lines_of_the_baseline_work() {
     let releases = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases"));
     let releases = releases.unwrap().map(|entry| entry.unwrap().path()).filter(|one| one.is_dir());
     let releases: Vec<_> = releases.collect();
     assert!(!releases.is_empty());
     for release in releases {
         let lines = fs::read_to_string(release.join("commands.txt")).unwrap();
-        let programs = programs(|variable| lines.contains(&format!("${variable}")));
+        let programs = programs();
         let faults: Vec<_> = lines.lines().flat_map(|line| faults(&programs, line)).collect();
         assert!(faults.is_empty(), "{}:\n{}", release.display(), faults.join("\n"));
-    }
-}
-
-#[test]
-fn old_options_have_the_effect_of_their_replacements() {
-    use crate::Command::{Recover, Remove, RotateKey, Run};
-    let parse = |line: &str| {
-        let program = with_old_names(Arguments::command(), |_| false);
-        let matches = program.try_get_matches_from(line.split(' ')).unwrap();
-        Arguments::from_arg_matches(&matches).unwrap().command
-    };
-    assert!(matches!(parse("knot-server recover --alone"), Recover { force: false, .. }));
-    let forced = parse("knot-server recover --alone --yes-others-are-gone");
-    assert!(matches!(forced, Recover { force: true, .. }));
-    assert!(matches!(parse("knot-server remove b --stolen"), Remove { compromised: true, .. }));
-    let finished = parse("knot-server renew-key --drop-old --whoever-knows");
-    assert!(matches!(finished, RotateKey { finish: true, force: true, .. }));
-    let plain = parse("knot-server run --http-plain");
-    assert!(matches!(plain, Run { flags, .. } if flags.http_allow_plain));
-}
-
-#[test]
-fn help_shows_no_old_name() {
-    let mut commands = programs(|variable| variable == "KNOT_HTTP_PLAIN").to_vec();
-    while let Some(mut command) = commands.pop() {
-        let help = command.render_long_help().to_string();
-        for old in ["--one-server", "--stolen", "--alone", "_HTTP_PLAIN", "rekey", "  transfer "] {
-            assert!(!help.contains(old), "{help}");
-        }
-        commands.extend(command.get_subcommands().cloned());
     }
 }

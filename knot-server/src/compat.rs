@@ -1,3 +1,0 @@
-//! Deprecated names of requests.
-
-pub(crate) mod requests;
