@@ -36,7 +36,7 @@ pub use self::{
     volume::{Reattach, Volume, VolumeStatus},
     workspace::{Omission, Repository, WorkspaceStatus},
 };
-use super::{Server, Snapshot, Template, Token, User, string_enum};
+use super::{Server, Template, Token, User, string_enum};
 use crate::{
     clock::Timestamp,
     generation::Generation,
@@ -379,12 +379,6 @@ impl Space {
     /// Returns the number of seconds after which the home deletes the space, if there is one.
     pub fn time_to_live(&self) -> Option<u64> {
         (1..Self::FOR_EVER).contains(&self.ttl).then_some(self.ttl)
-    }
-
-    /// Returns who owned the space at the time of a snapshot. `None` if the snapshot names nobody, and no later change of
-    /// owner is recorded.
-    pub fn owner_of(&self, snapshot: &Snapshot) -> Option<Id<User>> {
-        snapshot.owner.or_else(|| Some(*self.former_owners.range(snapshot.time..).next()?.1))
     }
 
     /// Returns the owner.

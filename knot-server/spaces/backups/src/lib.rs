@@ -3,5 +3,6 @@
 pub mod bucket;
 pub mod cuts;
 pub mod keepers;
+pub mod migrations;
 pub mod settings;
 pub mod volumes;

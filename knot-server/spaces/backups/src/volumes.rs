@@ -9,7 +9,6 @@
 mod backend;
 mod batch;
 pub mod catalogue;
-mod compat;
 mod error;
 mod feed;
 pub mod gaps;

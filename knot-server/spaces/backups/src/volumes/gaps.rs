@@ -11,8 +11,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use knot_core::model::{BackupReason, Snapshot, SnapshotGaps};
 
-use super::compat;
-use crate::keepers::keeper_of;
+use crate::{
+    keepers::keeper_of,
+    migrations::gaps::{gaps_in, is_of_command},
+};
 
 /// Maximum length of all missing paths of a snapshot, in bytes. They are part of a record.
 const MAX_MISSING_LEN: usize = 2_048;
@@ -24,13 +26,13 @@ const MAX_SETBACK: i64 = 20 * 60 * 1_000;
 
 /// Returns what a snapshot lacks.
 pub fn of(snapshot: &Snapshot) -> SnapshotGaps {
-    snapshot.gaps.as_deref().cloned().unwrap_or_else(|| compat::gaps_in(snapshot))
+    snapshot.gaps.as_deref().cloned().unwrap_or_else(|| gaps_in(snapshot))
 }
 
 /// Returns whether a backup command of the template has failed.
 pub fn has_failed_command(snapshot: &Snapshot) -> bool {
     let recorded = snapshot.gaps.as_ref().and_then(|gaps| gaps.failed_command);
-    recorded.unwrap_or_else(|| snapshot.problems.iter().any(|one| compat::is_of_command(one)))
+    recorded.unwrap_or_else(|| snapshot.problems.iter().any(|one| is_of_command(one)))
 }
 
 /// Returns whether every tree was read to its end. Single files may be missing.

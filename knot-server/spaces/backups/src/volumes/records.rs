@@ -9,7 +9,7 @@ use knot_core::{
 };
 
 use super::lineage;
-use crate::keepers;
+use crate::{keepers, migrations::owners};
 
 /// Returns the records of all servers about the backups of a space.
 pub(super) fn records(
@@ -27,7 +27,7 @@ pub(super) fn recorded(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     if snapshots.iter().any(|one| one.owner.is_none())
         && let Some(current) = last_document(replica, space)
     {
-        snapshots.iter_mut().for_each(|one| one.owner = current.owner_of(one));
+        snapshots.iter_mut().for_each(|one| one.owner = owners::owner_of(&current, one));
     }
     snapshots
 }

@@ -8,7 +8,7 @@ mod keeper_tests;
 
 use std::time::Duration;
 
-use knot_backups::{keepers::keeper_of, volumes::catalogue};
+use knot_backups::{keepers::keeper_of, migrations::owners, volumes::catalogue};
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
@@ -248,7 +248,7 @@ impl Facts {
         if !self.uses_keepers {
             return self.newest().is_some_and(|one| {
                 keeper_of(&one.reference).is_some()
-                    || space.owner_of(one).is_some_and(|owner| owner != space.owner())
+                    || owners::owner_of(space, one).is_some_and(|owner| owner != space.owner())
             });
         }
         let is_current = |one: &Snapshot| {

@@ -7,12 +7,12 @@ use knot_core::{
 };
 
 /// Returns whether a problem from a release is that of a backup command.
-pub(super) fn is_of_command(problem: &str) -> bool {
+pub(crate) fn is_of_command(problem: &str) -> bool {
     problem.starts_with("the command `")
 }
 
 /// Returns the gaps that the problems from a release describe.
-pub(super) fn gaps_in(snapshot: &Snapshot) -> SnapshotGaps {
+pub(crate) fn gaps_in(snapshot: &Snapshot) -> SnapshotGaps {
     let mut gaps = SnapshotGaps::default();
     let bytes = |path: &str| Bytes::from(path.to_owned());
     let roots = || snapshot.roots.keys().map(String::as_str);
