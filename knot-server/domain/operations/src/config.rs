@@ -3,7 +3,6 @@
 
 pub mod addresses;
 mod check;
-mod compat;
 mod file;
 mod flaws;
 pub mod https;

@@ -6,7 +6,6 @@
 mod audit;
 mod backups;
 mod database;
-mod former_names;
 mod import;
 mod lock;
 pub mod members;

@@ -7,5 +7,6 @@ pub mod control;
 pub mod data;
 pub mod expiry;
 pub mod https;
+mod migrations;
 pub mod recovery;
 pub mod systemd;

@@ -11,6 +11,7 @@ pub mod display;
 pub mod host;
 pub mod lag;
 pub mod listen;
+mod migrations;
 pub mod names;
 pub mod problem;
 pub mod table;

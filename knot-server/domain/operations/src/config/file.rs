@@ -191,7 +191,7 @@ fn shorten(text: &str) -> String {
 /// Parses the sections of drivers separately. With serde's `flatten`, errors would name no line.
 fn parse(text: &str) -> Result<File, toml::de::Error> {
     let mut all = DeTable::parse(text)?;
-    super::compat::rename_keys(all.get_mut());
+    crate::migrations::settings::rename_keys(all.get_mut());
     let span = all.span();
     let (drivers, own): (Vec<_>, Vec<_>) = all.into_inner().into_iter().partition(|(key, _)| {
         key.get_ref() == "outbound" || key.get_ref().parse::<Platform>().is_ok()

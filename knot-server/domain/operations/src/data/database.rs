@@ -17,7 +17,7 @@ use knot_stores::{RemoteStore, StoreUrl};
 use tokio::sync::watch;
 
 use super::{
-    CATCHING_UP, DATABASE, Lock, OpenError, former_names, members,
+    CATCHING_UP, DATABASE, Lock, OpenError, members,
     modes::open_private,
     monitored::{Monitored, StoreState},
     notes::{Note as _, Runs},
@@ -71,7 +71,7 @@ pub fn open(config: &Config, identity: &Identity) -> Result<(Database, Replica),
     protect(&config.data)?;
     let lock = Lock::take(&config.data)?;
     Reserve::of(&config.data).make_room(Purpose::Start);
-    former_names::rename(&config.data)?;
+    rename_files(&config.data)?;
     check_is_intact(&config.store, &config.data)?;
     start(reconnect(&config.store, &config.data, identity.server)?, config, identity, Some(lock))
 }
@@ -84,7 +84,7 @@ pub fn open_or_salvage(
 ) -> Result<(Database, Replica), OpenError> {
     let (dir, me) = (&config.data, identity.server);
     Reserve::of(dir).make_room(Purpose::Start);
-    former_names::rename(dir)?;
+    rename_files(dir)?;
     let freshness = DataFreshness::new(dir);
     let open = || {
         rebuild::salvage_if_due(dir, me)?;
@@ -239,4 +239,9 @@ fn start(
     let store = Monitored { store, dir, state: sender, calls: calls.clone(), is_substitute: false };
     let (service, replica) = Service::start(identity.server, model::schema(), Box::new(store))?;
     Ok((Database { service, state, calls, _lock: lock }, replica))
+}
+
+fn rename_files(dir: &Path) -> Result<(), OpenError> {
+    crate::migrations::file_names::rename(dir)
+        .map_err(|(path, source)| OpenError::File { path, source })
 }

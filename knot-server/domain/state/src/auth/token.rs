@@ -21,7 +21,7 @@ use super::{
     known,
     roles::{Permission, Permissions},
 };
-use crate::problem::Problem;
+use crate::{migrations, problem::Problem};
 
 /// The prefix of API tokens, so that users and secret scanners recognise them.
 pub const TOKEN_PREFIX: &str = "knot_";
@@ -185,7 +185,13 @@ pub(crate) fn read_claims(
 ) -> Result<(Credential, Option<Claims>), Rejection> {
     let signed = text.strip_prefix(TOKEN_PREFIX).and_then(Signed::decode);
     let signed = signed.ok_or(Rejection::Invalid)?;
-    let first_format = Payload::decode_first_format(&signed.payload);
+    let first_format = migrations::first_token(&signed.payload).map(|(token, user)| Payload {
+        token,
+        user,
+        basis: Basis::default(),
+        flags: 0,
+        claims: None,
+    });
     if let Some(Payload { token, .. }) = first_format {
         // Its signature proves nothing to this version, so only its document can.
         drop(known(replica, token)?);
@@ -229,15 +235,6 @@ impl Payload {
         let [flags] = fields.take()?;
         let _random: [u8; 16] = fields.take()?;
         Some(Self { token, user, basis, flags, claims: Claims::decode(&mut fields) })
-    }
-
-    /// Decodes a token of release `0fe145f`, which knew neither resets nor second factors.
-    fn decode_first_format(payload: &[u8]) -> Option<Self> {
-        let mut fields = Fields(payload);
-        let (token, user) = (fields.id()?, fields.id()?);
-        let _random: [u8; 16] = fields.take()?;
-        let basis = Basis::default();
-        fields.0.is_empty().then_some(Self { token, user, basis, flags: 0, claims: None })
     }
 }
 

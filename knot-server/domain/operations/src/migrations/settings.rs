@@ -1,4 +1,4 @@
-//! Deprecated keys of the configuration file.
+//! Renames the keys that `init` of release `0fe145f` has written into the configuration file. The file stays as it is.
 
 use toml::{
     Spanned,
@@ -9,7 +9,7 @@ use toml::{
 const KEYS: [(&str, &str, &str); 2] =
     [("http", "plain", "allow_plain"), ("spaces", "volume_grace_hours", "volume_retention_hours")];
 
-/// Gives deprecated keys their current names. If a file has both names, the current one counts.
+/// Gives old keys their current names. If a file has both names, the current one counts.
 pub(crate) fn rename_keys(file: &mut DeTable<'_>) {
     for (section, old, new) in KEYS {
         if let Some(DeValue::Table(section)) = file.get_mut(section).map(Spanned::get_mut)
