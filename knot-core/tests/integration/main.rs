@@ -31,8 +31,7 @@ mod pauses;
 mod processes;
 mod quic;
 mod reconciliation;
-#[expect(deprecated, reason = "the examples use the names of their release")]
-#[path = "../../../knot-server/tests/releases/examples.rs"]
+#[path = "../../../knot-server/tests/baseline/examples.rs"]
 mod released_examples;
 mod replica;
 mod schedules;

@@ -1,11 +1,13 @@
 //! Upgrades from each release: with the data that it wrote, and with its programs.
 
+mod containers;
 mod data;
 mod observers;
 mod programs;
-mod results;
 mod rolling;
+mod stopped;
 mod structs;
+mod version;
 
 use std::{
     fs,
@@ -16,12 +18,12 @@ use std::{
 use knot_test_support::commands::outcome;
 
 /// Returns the directory with the files of a release.
-fn release_files(commit: &str) -> PathBuf {
+pub(crate) fn release_files(commit: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(commit)
 }
 
 /// Returns the commits of all releases.
-fn releases() -> Vec<String> {
+pub(crate) fn releases() -> Vec<String> {
     let entries = fs::read_dir(release_files("")).unwrap().flatten();
     let directories = entries.filter(|entry| entry.path().is_dir());
     let commits: Vec<_> = directories.map(|one| one.file_name().into_string().unwrap()).collect();
@@ -42,6 +44,11 @@ fn has_systems(commit: &str) -> bool {
 /// Returns whether a release has keepers, addresses of services, journals and lists of structs.
 fn has_keepers(commit: &str) -> bool {
     has_systems(commit) && commit != "31251c1"
+}
+
+/// Returns whether a release has recipes, unused volumes, and reviews that outlive their home.
+fn has_recipes(commit: &str) -> bool {
+    has_keepers(commit) && commit != "749dd5d"
 }
 
 /// Unpacks an archive of a release's data into a directory.

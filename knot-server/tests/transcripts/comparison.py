@@ -82,20 +82,3 @@ def differences(old: list[Entry], new: list[Entry]) -> list[str]:
         lines = list(compare("", outcome, now)) or compare("", before, now)
         found += [f"{before['step']}: {line}" for line in lines]
     return found
-
-
-def unexplained(found: list[str], corrections: str) -> list[str]:
-    """Returns each difference without a reason, and each listed one that no longer occurs.
-
-    A paragraph of `corrections` has a reason, followed by the indented differences that it explains.
-    """
-    listed: set[str] = set()
-    faults: list[str] = []
-    for paragraph in corrections.split("\n\n"):
-        lines = [line for line in paragraph.splitlines() if line.strip() and not line.startswith("#")]
-        indented = [line.strip() for line in lines if line.startswith(" ")]
-        listed.update(indented)
-        if len(indented) == len(lines):
-            faults += [f"no reason is given for: {line}" for line in indented]
-    faults += [f"changed: {line}" for line in dict.fromkeys(found) if line not in listed]
-    return faults + [f"listed, but no longer true: {line}" for line in sorted(listed - set(found))]

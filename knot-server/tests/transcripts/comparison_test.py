@@ -4,7 +4,7 @@ import unittest
 from typing import Any
 from uuid import uuid4
 
-from comparison import differences, masked, unexplained
+from comparison import differences, masked
 
 A, B, C, D = (str(uuid4()) for _ in range(4))
 
@@ -49,16 +49,6 @@ class Values(unittest.TestCase):
     def test_another_outcome_is_one_difference(self) -> None:
         old, new = {"step": "GET /", "status": 200, "body": {"id": 1}}, {"step": "GET /", "status": 422, "body": {}}
         self.assertEqual(differences([old], [new]), ["GET /: status was 200, and is 422"])
-
-
-class Corrections(unittest.TestCase):
-    def test_each_difference_needs_a_reason(self) -> None:
-        self.assertEqual(unexplained(["a", "b"], "Why.\n    a\n    b\n"), [])
-        self.assertEqual(unexplained(["a", "b"], "Why.\n    a\n"), ["changed: b"])
-        self.assertEqual(unexplained(["a", "b"], "Why.\n    a\n\n# A comment.\n    b\n"), ["no reason is given for: b"])
-
-    def test_a_line_that_no_longer_applies_fails(self) -> None:
-        self.assertEqual(unexplained([], "Why.\n    a\n"), ["listed, but no longer true: a"])
 
 
 if __name__ == "__main__":

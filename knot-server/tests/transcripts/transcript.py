@@ -1,40 +1,32 @@
 #!/usr/bin/env python3
-"""Records and replays the results of a release. Needs root.
+"""Records and replays the results of the last release. Needs root.
 
-    transcript.py record SERVER RELEASE   plays script.txt with a release's knot-server, into RELEASE/transcript.jsonl
-    transcript.py replay SERVER RELEASE   plays the steps of that transcript, and compares the results
+    transcript.py record SERVER   plays script.txt with that release's knot-server, into the baseline
+    transcript.py replay SERVER   plays the steps of that transcript, and compares the results
 
-RELEASE is a directory below knot-server/tests/releases. The README there has the rules.
+knot-server/tests/baseline/README.md has the rules.
 """
 
 import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 from contextlib import chdir
 from pathlib import Path
 
-from comparison import Entry, differences, masked, unexplained
+from comparison import Entry, differences, masked
 from player import Player
 
 # Each play has this directory, and a host name, ports and processes of its own. So results cannot differ by those.
 ROOT = Path("/tmp/knot-release")
 ISOLATION = ["unshare", "--net", "--uts", "--pid", "--kill-child", "--mount-proc"]
+TRANSCRIPT = Path(__file__).resolve().parent.parent / "baseline/transcript.jsonl"
 
 
-def version(text: str) -> list[int]:
-    return [int(number) for number in text.split(".")]
-
-
-def script(release: Path) -> Iterator[str]:
-    """Yields the steps that a release knows."""
-    for line in Path(__file__).with_name("script.txt").read_text().splitlines():
-        if line.startswith("since "):
-            if version(line.split()[1]) > version((release / "version.txt").read_text()):
-                return
-        elif line and not line.startswith("#"):
-            yield line
+def script() -> list[str]:
+    """Returns the steps of script.txt."""
+    lines = Path(__file__).with_name("script.txt").read_text().splitlines()
+    return [line for line in lines if line and not line.startswith("#")]
 
 
 def play(server: Path, steps: list[str]) -> list[Entry]:
@@ -62,29 +54,27 @@ def play_here(server: Path, steps: list[str]) -> list[Entry]:
     return entries
 
 
-def record(server: Path, release: Path) -> None:
-    steps = list(script(release))
+def record(server: Path) -> None:
+    steps = script()
     first, second = play(server, steps), play(server, steps)
     if found := differences(first, second) + differences(second, first):
         sys.exit("\n".join([*found, "two plays of one build differ: change these steps, or the masks in comparison.py"]))
     lines = [json.dumps(entry, ensure_ascii=False, separators=(",", ":")) + "\n" for entry in first]
-    (release / "transcript.jsonl").write_text("".join(lines))
+    TRANSCRIPT.write_text("".join(lines))
 
 
-def replay(server: Path, release: Path) -> None:
-    recorded = [json.loads(line) for line in (release / "transcript.jsonl").read_text().splitlines()]
-    found = differences(recorded, play(server, [entry["step"] for entry in recorded]))
-    file = release / "corrections.txt"
-    if faults := unexplained(found, file.read_text() if file.exists() else ""):
-        sys.exit("\n".join([*faults, f"restore each result, or say in {file} why the old one was wrong"]))
+def replay(server: Path) -> None:
+    recorded = [json.loads(line) for line in TRANSCRIPT.read_text().splitlines()]
+    if found := differences(recorded, play(server, [entry["step"] for entry in recorded])):
+        sys.exit("\n".join([*found, f"restore each result, or change {TRANSCRIPT} and the changelog in one commit"]))
 
 
 if __name__ == "__main__":
     match sys.argv[1:]:
-        case ["record", server, release]:
-            record(Path(server), Path(release))
-        case ["replay", server, release]:
-            replay(Path(server), Path(release))
+        case ["record", server]:
+            record(Path(server))
+        case ["replay", server]:
+            replay(Path(server))
         case ["play", server]:
             json.dump(play_here(Path(server), json.load(sys.stdin)), sys.stdout)
         case _:

@@ -1,6 +1,7 @@
 //! Today's server opens the data directories that `.ci/release-data` let each release write.
 
 mod keepers;
+mod recipes;
 mod systems;
 
 use std::{
@@ -29,7 +30,10 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-use super::{has_keepers, has_repositories, has_systems, import_busybox, output, releases, unpack};
+use super::{
+    has_keepers, has_recipes, has_repositories, has_systems, import_busybox, output, releases,
+    unpack,
+};
 use crate::availability::Damage as _;
 
 /// The release whose data needs a migration.
@@ -205,6 +209,11 @@ fn open(commit: &str) {
         systems::check_confined_token(&site);
         systems::check_erased_user(&site);
     }
+    if has_recipes(commit) {
+        recipes::check_newer_work(&site);
+        recipes::check_undeleted(&site);
+        recipes::check_review(&site);
+    }
     let mut ssh = Command::new("ssh");
     ssh.current_dir(site.path("home/anna")).args(["-F", "/dev/null", "-i", "key", "-p", "2221"]);
     ssh.args(["-o", "UserKnownHostsFile=known_hosts", "-o", "BatchMode=yes"]);
@@ -303,6 +312,10 @@ fn restore(commit: &str) {
     }
     if let Some(engine) = engine.as_ref().filter(|_| has_keepers(commit)) {
         keepers::check_addresses(&site, engine);
+    }
+    if has_engine && has_recipes(commit) {
+        recipes::check_system(&site);
+        recipes::check_volumes(&site);
     }
 }
 

@@ -5,7 +5,7 @@ use knot_test_support::{namespaces::Switch, wait::eventually};
 
 use super::{has_repositories, releases, unpack};
 
-// As in the example `flags` of 0.3.0, which `.ci/build-release` also builds for later releases.
+// As in `tests/releases/flags.rs`.
 entity! { struct Flag("flag") { on: Field<bool>, uses: Counter, rules: List<String> } }
 
 /// Returns a line for each flag.

@@ -1,7 +1,9 @@
-//! Upgrades of a release's cluster, one server at a time. `.ci/release` builds the releases, and runs these tests.
+//! Upgrades of the last release's cluster, one server at a time. `.ci/release` builds it, and runs these tests.
 
 use std::{
-    process::Command,
+    env,
+    io::{BufRead as _, BufReader, Lines, Write as _},
+    process::{Child, ChildStdout, Stdio},
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
@@ -14,16 +16,52 @@ use knot_test_support::{
     namespaces::Switch,
     wait::eventually,
 };
-use serde_json::json;
 
 use super::{
-    output,
-    programs::{Busybox, Knot, program},
+    containers::Containers,
+    programs::{Knot, program, replace},
 };
 use crate::{
     api::fixture::{Client, fetch},
     availability::{balancers::start_on, load::Load},
 };
+
+/// The last release.
+const LAST: &str = "216484d";
+
+/// An SSH session that the last release's `knot` has opened. Its shell counts the lines that it gets.
+struct Session {
+    ssh: Child,
+    answers: Lines<BufReader<ChildStdout>>,
+    sent: usize,
+}
+
+impl Session {
+    fn open(knot: &Knot, space: &str) -> Self {
+        let count = "n=0; while read line; do n=$((n + 1)); echo $n; done";
+        let mut ssh = knot.command(&["ssh", space, "--", count]);
+        ssh.env("PATH", env::var_os("PATH").unwrap());
+        let mut ssh = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let answers = BufReader::new(ssh.stdout.take().unwrap()).lines();
+        let mut session = Self { ssh, answers, sent: 0 };
+        session.check();
+        session
+    }
+
+    /// Checks that the same shell still answers.
+    fn check(&mut self) {
+        writeln!(self.ssh.stdin.as_ref().unwrap()).unwrap();
+        self.sent += 1;
+        assert_eq!(self.answers.next().unwrap().unwrap(), self.sent.to_string());
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.ssh.kill().ok();
+        self.ssh.wait().ok();
+    }
+}
 
 /// Sets its flag on drop, so also after a failed assertion.
 struct SetOnDrop<'a>(&'a AtomicBool);
@@ -36,132 +74,56 @@ impl Drop for SetOnDrop<'_> {
 
 #[test]
 #[ignore = "needs .ci/build-release"]
-fn rolling_upgrade_from_ff38aad_fails_no_request() {
-    upgrade_one_by_one("ff38aad");
-}
-
-#[test]
-#[ignore = "needs .ci/build-release"]
-fn rolling_upgrade_from_3b5c137_fails_no_request() {
-    upgrade_one_by_one("3b5c137");
-}
-
-#[test]
-#[ignore = "needs .ci/build-release"]
-fn rolling_upgrade_from_31251c1_fails_no_request() {
-    upgrade_one_by_one("31251c1");
-}
-
-#[test]
-#[ignore = "needs .ci/build-release"]
-fn rolling_upgrade_from_749dd5d_fails_no_request() {
-    upgrade_one_by_one("749dd5d");
-}
-
-#[test]
-#[ignore = "needs .ci/build-release"]
-fn rolling_upgrade_from_31251c1_keeps_containers_and_systems() {
-    // That release moves the changes into a layer, and leaves files below a new volume.
-    upgrade_containers("31251c1", "old\n");
-}
-
-#[test]
-#[ignore = "needs .ci/build-release"]
-fn rolling_upgrade_from_749dd5d_keeps_containers_and_systems() {
-    upgrade_containers("749dd5d", "");
-}
-
-/// Upgrades two servers with spaces on Docker. `hidden` is what the release leaves of a file below a new volume.
-fn upgrade_containers(commit: &str, hidden: &str) {
+fn containers_and_systems_keep_running() {
     if !have_docker() {
         return;
     }
-    let Busybox(image) = &Busybox::import();
-    let mut cluster = TestCluster::start_custom(2, |_, server| {
-        server.program = vec![program(commit, "knot-server")];
-        server.settings = "volume_retention_hours = 0\n[podman]\nenabled = false\n".to_owned();
-    });
-    let service = format!("{{db: {{image: {image}, command: [busybox, httpd, -f, -h, /etc]}}}}");
-    let spaces = [
-        ("running", format!("services: {service}")),
-        ("stopped", format!("services: {service}")),
-        ("gated", "outgoing: [git.example]".to_owned()),
-    ];
-    let knot = Knot::of(commit, &cluster, format!("http://{}", cluster.http(1)));
-    for (name, more) in &spaces {
-        cluster.apply(
-            1,
-            &format!("name: {name}\nplatform: docker\nimage: {image}\npersist: all\n{more}\n"),
-        );
-        eventually("alpha to offer Docker", || {
-            let space = json!({"name": name, "template": name, "server": "alpha"});
-            cluster.post(1, "/spaces", space).status.is_success().then_some(())
-        });
-        knot.run(&format!("space start {name}"));
-        knot.shell(name, &format!("echo {name} >/etc/file"));
-    }
-    let change = |cluster: &TestCluster, more: &str| {
-        let head = format!("name: running\nplatform: docker\nimage: {image}\npersist: all");
-        cluster
-            .apply(1, &format!("{head}\nservices: {service}\nvolumes: {{data: /data}}\n{more}\n"));
-        knot.run("space restart running");
-    };
-    knot.shell("running", "busybox mkdir /data; echo old >/data/file");
-    change(&cluster, "");
-    knot.shell("running", "echo new >/data/file");
-    knot.run("space stop stopped");
-    let id = |name| cluster.space(1, name)["id"].as_str().unwrap().to_owned();
-    let ids = [id("running"), id("gated")];
-    let containers = |space: &String| {
-        let filter = format!("label=knot.space={space}");
-        output(Command::new("docker").args(["ps", "--all", "--quiet", "--filter", &filter]))
-            .unwrap()
-    };
-    let before = ids.each_ref().map(containers);
-
+    let mut spaces = Containers::start(LAST);
+    let before = spaces.list();
     for n in 0..2 {
-        cluster.servers[n].stop();
-        cluster.servers[n].program = vec![crate::SERVER.to_owned()];
-        cluster.run(n);
-        cluster.wait_until_connected();
-        knot.run("space start stopped");
-        for (name, _) in &spaces {
-            assert_eq!(knot.shell(name, "cat /etc/file"), format!("{name}\n"));
-        }
-        knot.shell("running", "busybox wget -qO- db/hosts");
-        knot.run("space stop stopped");
-        assert_eq!(ids.each_ref().map(containers), before);
+        replace(&mut spaces.cluster, n..n + 1);
+        spaces.check();
+        assert_eq!(spaces.list(), before);
     }
-    knot.run("space restart running");
-    assert_eq!(ids.each_ref().map(containers), before);
-    change(&cluster, "memory: 300m");
-    let files = "cat /data/file && { test ! -e /.covered || cat /.covered/data/file; }";
-    assert_eq!(knot.shell("running", files), format!("new\n{hidden}"));
-    for (name, _) in &spaces {
-        knot.run(&format!("space restart {name}"));
-        assert_eq!(knot.shell(name, "cat /etc/file"), format!("{name}\n"));
-        knot.run(&format!("space delete {name}"));
-    }
-    eventually("the containers to go", || {
-        ids.iter().all(|id| containers(id).is_empty()).then_some(())
-    });
+    spaces.knot("space restart running");
+    assert_eq!(spaces.list(), before);
+    spaces.finish("");
 }
 
-fn upgrade_one_by_one(commit: &str) {
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn the_last_releases_command_runs_a_space() {
+    let cluster = TestCluster::start_custom(1, |_, _| ());
+    let knot = Knot::of(LAST, &cluster, format!("http://{}", cluster.http(0)));
+    knot.run("create web --template shell");
+    assert_eq!(knot.shell("web", "echo hello | tee file"), "hello\n");
+    knot.run("space restart web");
+    assert_eq!(knot.shell("web", "cat file"), "hello\n");
+    assert!(knot.run("space show web").contains("running"));
+    assert!(knot.run("ls").contains("web"));
+    knot.run("stop web");
+    knot.run("space delete web");
+    assert!(!knot.run("ls").contains("web"));
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn no_request_fails_and_no_session_ends() {
     let Some(switch) = Switch::enter() else { return };
-    let mut cluster = start_on(&switch, &program(commit, "knot-server"));
+    let mut cluster = start_on(&switch, &program(LAST, "knot-server"));
     let addresses = [0, 1, 2].map(|n| cluster.http(n));
     let Some(balancer) = Balancer::start(Product::HaProxy, cluster.directory.path(), addresses)
     else {
         return;
     };
     let url = format!("http://{}", balancer.address);
-    let knot = Knot::of(commit, &cluster, url.clone());
+    let knot = Knot::of(LAST, &cluster, url.clone());
     let spaces = ["one", "two", "three"];
     for (home, space) in spaces.into_iter().enumerate() {
         cluster.create_running_space(space, home);
         knot.shell(space, &format!("echo {space} >file"));
     }
+    let mut sessions = spaces.map(|space| Session::open(&knot, space));
     let client = Client { base: url, ..Client::admin(&cluster, 0) };
     let load = Load::start(&cluster, &client, Duration::from_millis(200));
     let done = AtomicBool::new(false);
@@ -181,6 +143,7 @@ fn upgrade_one_by_one(commit: &str) {
             cluster.wait_until_ready(n);
             assert_eq!(load.failures(), [""; 0]);
             check_versions(&cluster, n + 1);
+            sessions.iter_mut().for_each(Session::check);
             // A space with today's agent, reached through a server that may still be old.
             let space = format!("new-{n}");
             cluster.create_running_space(&space, n);

@@ -1,4 +1,4 @@
-//! Compares both command lines with those of the baseline, in `tests/releases/COMMIT/commands.txt`.
+//! Compares both command lines with those of the baseline, in `tests/baseline/commands.txt`.
 
 use std::{fs, path::Path};
 
@@ -67,14 +67,8 @@ fn faults(programs: &[Command], line: &str) -> Vec<String> {
 
 #[test]
 fn the_command_lines_of_the_baseline_work() {
-    let releases = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases"));
-    let releases = releases.unwrap().map(|entry| entry.unwrap().path()).filter(|one| one.is_dir());
-    let releases: Vec<_> = releases.collect();
-    assert!(!releases.is_empty());
-    for release in releases {
-        let lines = fs::read_to_string(release.join("commands.txt")).unwrap();
-        let programs = programs();
-        let faults: Vec<_> = lines.lines().flat_map(|line| faults(&programs, line)).collect();
-        assert!(faults.is_empty(), "{}:\n{}", release.display(), faults.join("\n"));
-    }
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/baseline/commands.txt");
+    let (lines, programs) = (fs::read_to_string(file).unwrap(), programs());
+    let faults: Vec<_> = lines.lines().flat_map(|line| faults(&programs, line)).collect();
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
 }

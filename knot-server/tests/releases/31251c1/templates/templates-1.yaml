@@ -1,3 +1,0 @@
-name: rust-dev
-platform: docker
-image: rust:1.95-bookworm
