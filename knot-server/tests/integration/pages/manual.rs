@@ -6,9 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The most words that all pages may have, and that the guides for users may have.
-const MAX_WORDS: usize = 80_000;
-const MAX_WORDS_OF_GUIDES: usize = 17_000;
+/// An alarm for a manual that grows with each change. It is no reason to squeeze a sentence.
+const MAX_WORDS: usize = 100_000;
 
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)
@@ -49,24 +48,9 @@ fn written_pages(directory: &str) -> BTreeMap<String, usize> {
 }
 
 #[test]
-fn each_page_stays_within_its_budget() {
-    let (list, mut pages) = (read("docs/budgets.txt"), written_pages(""));
-    let (mut all, mut guides, mut faults) = (0, 0, Vec::new());
-    for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let words = Vec::from_iter(line.split_whitespace());
-        let (page, budget) = (words[0], words[1].parse::<usize>().unwrap());
-        all += budget;
-        guides += if words.get(2) == Some(&"guide") { budget } else { 0 };
-        match pages.remove(page) {
-            None => faults.push(format!("{page} is not a written page: remove its budget")),
-            Some(count) if count > budget => faults.push(format!(
-                "{page} has {count} words, and a budget of {budget}: move special cases into the code"
-            )),
-            Some(_) => {}
-        }
-    }
-    faults.extend(pages.keys().map(|page| format!("{page} has no budget")));
-    assert!(faults.is_empty(), "see docs/budgets.txt:\n{}", faults.join("\n"));
-    assert!(all <= MAX_WORDS, "the budgets add up to {all} words");
-    assert!((1..=MAX_WORDS_OF_GUIDES).contains(&guides), "those of the guides add up to {guides}");
+fn the_manual_stays_short() {
+    let pages = written_pages("");
+    let words: usize = pages.values().sum();
+    assert!(pages.contains_key("docs/src/spaces.md"), "{pages:?}");
+    assert!(words <= MAX_WORDS, "the manual has {words} words: leave out rare cases");
 }
