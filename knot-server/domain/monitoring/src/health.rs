@@ -13,7 +13,6 @@ mod expiry;
 mod finding;
 mod findings;
 pub mod keepers;
-mod old_archives;
 mod outages;
 mod overview;
 mod paths;

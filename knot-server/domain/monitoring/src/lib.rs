@@ -6,6 +6,7 @@ pub mod activity;
 pub mod backups;
 pub mod health;
 pub mod metrics;
+mod migrations;
 pub mod notifications;
 pub mod outbound;
 pub mod stalls;

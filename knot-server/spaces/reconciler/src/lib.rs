@@ -4,7 +4,8 @@
 //! on a driver and reports the result to this server's [`record`]. Any server may change the desired
 //! state; only the home acts on it.
 //!
-//! Each directory uses only those before it: `plan`, `context`, `record`, `files`, `images`, `backups`, `setup` and `life`.
+//! Each directory uses only those before it: `plan`, `context`, `migrations`, `record`, `files`, `images`, `backups`,
+//! `setup` and `life`.
 //! [`Service`] runs them all. `knot-facts` has the facts that any server reads.
 
 mod backups;
@@ -13,6 +14,7 @@ mod files;
 pub mod home_queries;
 mod images;
 pub mod life;
+mod migrations;
 pub mod plan;
 pub mod record;
 mod service;

@@ -22,13 +22,8 @@ use knot_core::{
 };
 use knot_engine::{Kept, Platform};
 use knot_facts::{
-    Options,
-    backups::{inheritance::last_holding, untouched},
-    editor,
-    failure::Failure,
-    freshness::DataFreshness,
-    journal::Journals,
-    setbacks,
+    Options, backups::inheritance::last_holding, editor, failure::Failure,
+    freshness::DataFreshness, journal::Journals, setbacks,
 };
 use tokio::{
     sync::{Mutex, Notify, Semaphore},
@@ -52,6 +47,7 @@ use crate::{
         affected, survey,
         worker::{Worker, has_files},
     },
+    migrations,
     setup::{self, editor_copies},
 };
 
@@ -366,8 +362,7 @@ async fn publish_status(context: Arc<Context>) {
         };
         let is_published = context.replica.record(this_server, context.me) == Some(status.clone());
         let publish = async {
-            volumes::old_archives::note_upgrade(&context).await?;
-            untouched::note_upgrade(&context.replica).await?;
+            migrations::note_upgrade(&context).await?;
             context.replica.publish_record(this_server, &status).await
         };
         if !is_published && let Err(error) = publish.await {

@@ -176,7 +176,7 @@ pub(crate) fn migrate(
 pub(crate) async fn delete_old_archives(config: &Config) -> Result<(), Failure> {
     // This fails if the directory is not that of a running server.
     control::request(&config.data, &Request::Status).await?;
-    knot_facts::old_archives::OldArchives::give_up(&config.data).map_err(|error| {
+    knot_facts::migrations::archives::OldArchives::give_up(&config.data).map_err(|error| {
         let data = config.data.display();
         Failure(format!("cannot write to {data}: {error}; run this as the server's user"))
     })?;

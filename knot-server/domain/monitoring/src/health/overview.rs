@@ -16,7 +16,7 @@ use knot_core::{
 };
 use knot_engine::Platform;
 use knot_facts::{
-    old_archives::OldArchives,
+    migrations::archives::OldArchives,
     placement::reservation,
     tally::{Class, Tally},
     trials::Report,
@@ -24,8 +24,8 @@ use knot_facts::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddressState, BackupHealth, Disk, Fault, Pulses, Service, Vitals, keepers, old_archives,
-    outages, probes, removed_homes, second_runs, unknown_callers, was_drained,
+    AddressState, BackupHealth, Disk, Fault, Pulses, Service, Vitals, keepers, outages, probes,
+    removed_homes, second_runs, unknown_callers, was_drained,
 };
 
 /// The members of a cluster.
@@ -205,7 +205,8 @@ impl Overview {
             let flaws = server.of_trials(&Report::of(replica, *id));
             server.status.outages.extend(flaws);
             let archives = OldArchives::of(replica, *id);
-            let kept = old_archives::outage(&archives, &server.name, &server.key_prefix());
+            let kept =
+                crate::migrations::old_archives(&archives, &server.name, &server.key_prefix());
             server.status.outages.extend(kept);
         }
         let mut servers: Vec<_> = servers.into_values().collect();

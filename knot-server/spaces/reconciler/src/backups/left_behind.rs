@@ -2,8 +2,6 @@
 //!
 //! The comparison needs a backup of the archives. So a space with neither a keeper nor a backup store gets no notice.
 
-mod compat;
-
 use std::{collections::BTreeMap, time::Duration};
 
 use knot_backups::volumes::newer_work;
@@ -21,6 +19,7 @@ use super::earlier;
 use crate::{
     context::Context,
     files::{self, Archived, origins::Origins},
+    migrations::origins::guess,
 };
 
 /// How long a comparison may take.
@@ -41,7 +40,7 @@ pub(super) fn names(
         by_tree.entry(&one.tree).or_default().push(one.name.as_str());
     }
     let used = by_tree.into_iter().filter_map(|(tree, all)| {
-        used_in(&origins, last.term, &all, compat::guess(context, facts, last, tree, &all))
+        used_in(&origins, last.term, &all, guess(context, facts, last, tree, &all))
     });
     let mut names = Vec::from_iter(used.map(str::to_owned));
     names.sort();

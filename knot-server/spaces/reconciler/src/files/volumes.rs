@@ -10,7 +10,6 @@ mod copies;
 pub(crate) mod homes;
 pub(crate) mod missing;
 mod mount;
-pub(crate) mod old_archives;
 mod orphans;
 mod remains;
 pub(super) mod spares;

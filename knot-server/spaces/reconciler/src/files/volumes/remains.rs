@@ -25,11 +25,12 @@ use uuid::Uuid;
 
 use super::{
     EngineVolumes, change, fail, has_retention_ended, is_gone, later_ids, names,
-    old_archives::{Custodian, Due},
-    orphans::drop_claimed,
-    pass_to_undeleted, status, turn,
+    orphans::drop_claimed, pass_to_undeleted, status, turn,
 };
-use crate::context::{Context, own_images};
+use crate::{
+    context::{Context, own_images},
+    migrations::archives::{Custodian, Due},
+};
 
 /// How long catching up with a peer may take.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,7 +79,7 @@ impl Sweeper {
         engines: &EngineVolumes,
         orphans: &BTreeSet<Uuid>,
     ) -> Result<(), EditError> {
-        self.custodian.begin(context, engines).await?;
+        self.custodian.begin(context, &engines.listed).await?;
         let Remains { volumes, homes, kept } = self.find(context, engines, orphans).await;
         self.custodian.report(context, kept).await?;
         let is_clean = volumes.is_empty() && homes.is_empty();

@@ -4,7 +4,7 @@
 //! server marks all files that no space uses, each with a record.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
@@ -14,17 +14,16 @@ use knot_core::{
     model::{Server, ServerStatus, Space, Volume},
     replica::EditError,
 };
-use knot_engine::{HomeDirectory, Platform};
+use knot_engine::{FoundVolume, HomeDirectory, Platform};
 use knot_facts::{
     disk::blocking,
     failure::Failure,
-    old_archives::{KIND, OldArchives, REQUEST, SUMMARY},
+    migrations::archives::{KIND, OldArchives, REQUEST, SUMMARY},
     volumes::engine_id,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::EngineVolumes;
 use crate::context::Context;
 
 /// The first release that deletes the archives of deleted spaces.
@@ -33,7 +32,7 @@ const DELETING_RELEASE: [u64; 2] = [0, 3];
 const MAX_MEASURED: usize = 4;
 
 /// Begins to keep the archives if an old release has run this server last. It must precede the server's new record.
-pub(crate) async fn note_upgrade(context: &Context) -> Result<(), EditError> {
+pub(super) async fn note_upgrade(context: &Context) -> Result<(), EditError> {
     if !follows_old_release(context) {
         return Ok(());
     }
@@ -51,13 +50,13 @@ struct Mark {
 }
 
 /// Files that would be removed now.
-pub(super) enum Due {
+pub(crate) enum Due {
     Volume(Platform),
     Homes(Vec<HomeDirectory>),
 }
 
 /// Decides which of the due files stay.
-pub(super) struct Custodian {
+pub(crate) struct Custodian {
     request: PathBuf,
     /// The archives whose measurement has begun since the start of the server.
     tried: BTreeSet<Uuid>,
@@ -66,15 +65,15 @@ pub(super) struct Custodian {
 }
 
 impl Custodian {
-    pub(super) fn new(data: &Path) -> Self {
+    pub(crate) fn new(data: &Path) -> Self {
         Self { request: data.join(REQUEST), tried: BTreeSet::new(), state: OldArchives::default() }
     }
 
     /// Begins a round, and marks the files of each engine that responds for the first time.
-    pub(super) async fn begin(
+    pub(crate) async fn begin(
         &mut self,
         context: &Context,
-        engines: &EngineVolumes,
+        listed: &BTreeMap<Platform, BTreeMap<Uuid, FoundVolume>>,
     ) -> Result<(), EditError> {
         let Context { replica, me, .. } = context;
         if follows_old_release(context) {
@@ -89,7 +88,7 @@ impl Custodian {
             }
         }
         self.state = OldArchives::of(replica, *me);
-        for (platform, volumes) in &engines.listed {
+        for (platform, volumes) in listed {
             if !self.state.are_kept || self.state.marked.contains(platform.as_str()) {
                 continue;
             }
@@ -107,14 +106,14 @@ impl Custodian {
     }
 
     /// Returns whether the files with this id stay.
-    pub(super) fn keeps(&self, context: &Context, platform: Platform, id: Uuid) -> bool {
+    pub(crate) fn keeps(&self, context: &Context, platform: Platform, id: Uuid) -> bool {
         self.state.are_kept
             && (!self.state.marked.contains(platform.as_str())
                 || context.replica.record::<Mark>(subject(id), context.me).is_some())
     }
 
     /// Publishes the number and the size of the archives that stay although they are due.
-    pub(super) async fn report(
+    pub(crate) async fn report(
         &mut self,
         context: &Context,
         kept: Vec<(Uuid, Due)>,

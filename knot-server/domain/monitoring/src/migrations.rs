@@ -2,10 +2,10 @@
 
 use knot_api::{counted, size};
 use knot_core::model::Outage;
-use knot_facts::old_archives::OldArchives;
+use knot_facts::migrations::archives::OldArchives;
 
 /// Describes the old archives of the server with this name and this prefix of its keys.
-pub(super) fn outage(archives: &OldArchives, name: &str, prefix: &str) -> Option<Outage> {
+pub(crate) fn old_archives(archives: &OldArchives, name: &str, prefix: &str) -> Option<Outage> {
     let bound = if archives.unmeasured > 0 { "at least " } else { "" };
     (archives.count > 0).then(|| Outage {
         key: format!("{prefix}old-archives"),

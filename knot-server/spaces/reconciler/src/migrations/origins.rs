@@ -10,7 +10,7 @@ use knot_facts::backups::due::Facts;
 use crate::context::Context;
 
 /// Returns the archive that generation `last` has probably used, among `all` those of a tree.
-pub(super) fn guess<'a>(
+pub(crate) fn guess<'a>(
     context: &Context,
     facts: &Facts,
     last: Generation,

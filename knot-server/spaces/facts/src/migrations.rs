@@ -1,0 +1,3 @@
+//! Reads the records that earlier releases have written. Only its own server can replace a record, so these readers stay.
+
+pub mod archives;
