@@ -13,8 +13,8 @@ use super::context::GlobalOptions;
 use super::failure::Failure;
 use super::host_policy;
 use super::{
-    activity, authorities, backups, compat, copies, cp, describe, groups, keepers, keys, limits,
-    login, notifications, offers, port_forward, ports, providers, roles, secrets, sessions, spaces,
+    activity, authorities, backups, copies, cp, describe, groups, keepers, keys, limits, login,
+    notifications, offers, port_forward, ports, providers, roles, secrets, sessions, spaces,
     ssh_config, ssh_dial, ssh_proxy, templates, tokens, undelete, users, variables, volumes,
 };
 
@@ -184,8 +184,6 @@ pub(crate) enum Space {
     Offer(offers::Command),
     #[command(flatten)]
     Consent(secrets::SpaceCommand),
-    #[command(flatten)]
-    Old(compat::Command),
 }
 
 #[derive(Debug, Subcommand)]
@@ -218,9 +216,9 @@ pub(crate) enum Parsed {
     },
 }
 
-/// Returns all commands and options, including the deprecated ones.
+/// Returns all commands and options.
 pub fn definition() -> clap::Command {
-    let program = HELP.with_examples(compat::with_aliases(Arguments::command(), compat::ALIASES));
+    let program = HELP.with_examples(Arguments::command());
     let everyday = EVERYDAY.iter().enumerate().filter_map(|(position, name)| {
         let command = program.find_subcommand("space")?.find_subcommand(name)?;
         Some(command.clone().display_order(position))
@@ -371,7 +369,7 @@ mod tests {
             "ssh shop -t ls -l",
             "start shop --no-wait",
             "stop a b --copies 2",
-            "exec shop --directory /tmp -- ls --json",
+            "exec shop --workdir /tmp -- ls --json",
             "exec shop --service db",
             "exec shop --service db -it -- psql",
             "logs shop -f",
@@ -400,7 +398,7 @@ mod tests {
             ("knot space cp a b", "did you mean `knot cp`?"),
             ("knot keepers ls", "`knot keepers --help` lists the commands"),
             ("knot frobnicate", "`knot --help` lists the commands"),
-            ("knot space transfre", "`knot space --help` lists the commands"),
+            ("knot space frobnicate", "`knot space --help` lists the commands"),
         ] {
             let Parsed::Invalid { failure, .. } = parse(line) else { panic!("{line}") };
             let message = failure.to_string();

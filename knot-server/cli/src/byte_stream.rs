@@ -37,7 +37,7 @@ impl ByteStream {
         query: &[(&str, &str)],
         open: Open,
     ) -> Result<Self, Failure> {
-        let Opened { stream, mut reader, writer, history, .. } =
+        let Opened { stream, mut reader, writer, history } =
             lasting.open(entry, space, query, open).await?;
         let carrier = Carrier::Lasting(stream, history);
         let answer = wire::read_frame::<_, Answer>(&mut reader, MAX_AGENT_FRAME).await;

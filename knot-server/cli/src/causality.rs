@@ -17,7 +17,7 @@ use super::config::ConfigDir;
 use super::text::clean;
 use knot_api::{
     BEHIND_HEADER, BEHIND_REASON_HEADER, BEHIND_URL_HEADER, BehindReason, CAUSALITY_HEADER,
-    PREFER_AVAILABLE, STALLED_HEADER, UNKNOWN_HOLDER,
+    STALLED_HEADER, UNKNOWN_HOLDER,
 };
 
 /// Name of the file in the config directory.
@@ -77,8 +77,6 @@ pub(crate) struct CausalityStore {
     avoided: Vec<Avoided>,
     /// The mark of the last response.
     mark: Option<Mark>,
-    /// Whether the last response came from a server that knows holders.
-    knows_holders: bool,
     /// The reasons for which this command has printed a note.
     printed: Vec<BehindReason>,
 }
@@ -108,7 +106,7 @@ impl CausalityStore {
         let (token, avoided) =
             entry.map(|entry| (Some(entry.token), entry.avoided)).unwrap_or_default();
         let (mark, printed) = (None, Vec::new());
-        Self { config_dir, key, token, avoided, mark, knows_holders: false, printed }
+        Self { config_dir, key, token, avoided, mark, printed }
     }
 
     /// Returns the token to send.
@@ -119,8 +117,6 @@ impl CausalityStore {
     /// Takes the token and the mark from the headers of a response.
     pub(crate) fn read(&mut self, headers: &HeaderMap) {
         self.mark = Mark::of(headers);
-        self.knows_holders =
-            values(headers, "preference-applied").any(|applied| applied.contains(PREFER_AVAILABLE));
         if let Some(token) = values(headers, CAUSALITY_HEADER).next() {
             self.store(token);
         }
@@ -129,11 +125,6 @@ impl CausalityStore {
     /// Returns the mark of the last response.
     pub(crate) fn mark(&self) -> Option<&Mark> {
         self.mark.as_ref()
-    }
-
-    /// Whether the last response came from a server that knows the holders of changes.
-    pub(crate) fn knows_holders(&self) -> bool {
-        self.knows_holders
     }
 
     /// Prints the note for a mark to stderr, unless this command has already printed a similar one.
@@ -168,14 +159,6 @@ impl CausalityStore {
         }
         self.token = Some(token.to_owned());
         self.save();
-    }
-
-    /// Notes that the last response was the error `behind`. The token stays, unless the server knows
-    /// no holders: it would never drop a lost change, and so reject every later command.
-    pub(crate) fn refused(&mut self) {
-        if !self.knows_holders && self.token.take().is_some() {
-            self.save();
-        }
     }
 
     fn save(&self) {

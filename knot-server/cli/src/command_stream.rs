@@ -19,7 +19,7 @@ use tokio_tungstenite::tungstenite::Message;
 use crate::carrier::Carrier;
 use crate::client::{Client, Liveness, cause};
 use crate::failure::Failure;
-use crate::lasting::{History, Lasting, Opened, is_older_server};
+use crate::lasting::{History, Lasting, Opened};
 use crate::websocket::{self, CLOSE_TIMEOUT, WebSocket, text};
 
 /// Maximum size of a command on a lasting stream, in bytes. Its frame needs room for what a server adds.
@@ -59,7 +59,7 @@ pub(crate) struct Frames {
     newline: &'static str,
     /// The end of the command, while a note about it is returned first.
     ended: Option<Ended>,
-    was_killed: Option<bool>,
+    was_killed: bool,
 }
 
 /// An event of a command. Nothing follows any of the last three.
@@ -84,34 +84,31 @@ impl CommandStream {
     ) -> Result<Self, Failure> {
         if let Some(service) = service {
             let target = routes::RUN_SERVICE_COMMAND.at([space, service]);
-            return match Self::plain(lasting.client(), &target, open).await {
-                Err(failure) if is_older_server(&failure) => Err(Failure::could_not_run(format!(
-                    "{} is too old to run a command in a service: upgrade it, or use another server",
-                    lasting.client().address()
-                ))),
-                opened => opened,
-            };
+            return Self::plain(lasting.client(), &target, open).await;
         }
         let request = agent::Open::Exec(specification(open));
         // The plain route adds less to a command, so it accepts slightly longer ones.
         if wire::encode_frame(&request, MAX_COMMAND_LEN).is_ok() {
             let query = open.terminal.map(|_| ("terminal", "true"));
-            match lasting.open(routes::LASTING_COMMAND, space, query.as_slice(), request).await {
-                Ok(opened) => return Ok(Self::lasting(opened, open)),
-                Err(failure) if is_older_server(&failure) => {}
-                Err(failure) => return Err(failure),
-            }
+            let opened =
+                lasting.open(routes::LASTING_COMMAND, space, query.as_slice(), request).await?;
+            return Ok(Self::lasting(opened, open));
         }
         Self::plain(lasting.client(), &routes::RUN_COMMAND.at([space]), open).await
     }
 
     fn lasting(opened: Opened, open: &Open) -> Self {
-        let Opened { stream, reader, writer, history, has_older_agent } = opened;
-        let was_killed = (!has_older_agent).then_some(false);
+        let Opened { stream, reader, writer, history } = opened;
         let carrier = Carrier::Lasting(stream.clone(), Arc::clone(&history));
         let newline = if open.terminal.is_some() { "\r\n" } else { "\n" };
-        let output =
-            Output::Lasting(Frames { reader, stream, history, newline, ended: None, was_killed });
+        let output = Output::Lasting(Frames {
+            reader,
+            stream,
+            history,
+            newline,
+            ended: None,
+            was_killed: false,
+        });
         Self { input: Input::Lasting(writer), output, carrier }
     }
 
@@ -176,10 +173,10 @@ impl Output {
         }
     }
 
-    /// Returns whether the agent has killed a command with a time limit; `None` if it is too old to say, or its server is.
+    /// Returns whether the agent has killed a command with a time limit; `None` on a plain route, which does not say.
     pub(crate) fn was_killed(&self) -> Option<bool> {
         match self {
-            Self::Lasting(frames) => frames.was_killed,
+            Self::Lasting(frames) => Some(frames.was_killed),
             Self::Plain(_) => None,
         }
     }
@@ -202,7 +199,7 @@ impl Frames {
                 Ok(FromAgent::Failed(why)) => Event::Failed(why),
                 Err(wire::Error::Unknown(_)) => {
                     if matches!(wire::decode::<Remark>(&frame), Ok(Remark::Killed {})) {
-                        self.was_killed = Some(true);
+                        self.was_killed = true;
                     }
                     continue;
                 }

@@ -13,9 +13,6 @@ use super::output::OutputFormat;
 /// Help heading of the options that every command accepts.
 const GLOBAL_OPTIONS: &str = "Global options";
 
-/// The environment variable for `--no-failover`, and its deprecated name.
-const NO_FAILOVER_VARIABLES: [&str; 2] = ["KNOT_NO_FAILOVER", "KNOT_ONE_SERVER"];
-
 /// Options that every command accepts.
 #[derive(Debug, Args)]
 pub(crate) struct GlobalOptions {
@@ -68,10 +65,8 @@ impl Context {
             given_url: options.url,
             last_space: LastSpace::default(),
             no_failover: options.no_failover
-                || NO_FAILOVER_VARIABLES
-                    .into_iter()
-                    .filter_map(variable)
-                    .any(|value| knot_input::keyword::boolean(&value) != Ok(false)),
+                || variable("KNOT_NO_FAILOVER")
+                    .is_some_and(|value| knot_input::keyword::boolean(&value) != Ok(false)),
             copies: options.copies.map_or_else(copies_from_environment, |n| Ok(Some(n)))?,
             given_token: options.token.map(|token| trim(&token)),
         })

@@ -31,7 +31,7 @@ impl Copies {
     /// Prints a line to stderr if a successful write has too few copies, once for each command.
     pub(crate) fn check(&self, method: &Method, response: &HeaderMap) {
         if !method.is_safe()
-            && let Some(warning) = self.warning(response)
+            && let Some(warning) = Self::warning(response)
             && !self.has_warned.replace(true)
         {
             // The write has succeeded, even if stderr is closed.
@@ -39,12 +39,9 @@ impl Copies {
         }
     }
 
-    fn warning(&self, response: &HeaderMap) -> Option<String> {
+    fn warning(response: &HeaderMap) -> Option<String> {
         let number = |name: &str| response.get(name)?.to_str().ok()?.parse::<u64>().ok();
-        let Some(wanted) = number(COPIES_WANTED_HEADER) else {
-            let warning = "the change is saved, but this server is too old to confirm its copies";
-            return self.wanted.is_some_and(|wanted| wanted > 1).then(|| warning.to_owned());
-        };
+        let wanted = number(COPIES_WANTED_HEADER)?;
         let copies = number(COPIES_HEADER).filter(|copies| *copies < wanted)?;
         Some(format!(
             "the change is saved, but on only {copies} of {wanted} servers so far; see `knot server ls`"

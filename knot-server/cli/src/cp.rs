@@ -224,7 +224,7 @@ async fn start_and_open(
         return Ok((stream::open(lasting, space, Reach::Running).await?, Reach::Running));
     };
     match stream::open(lasting, space, Reach::AlsoStopped).await {
-        // The user is not the owner, or the server is older.
+        // The user is not the owner.
         Err(failure) if failure.has_code("not_running") => Err(cause),
         opened => {
             copied.note_no_start(cause);

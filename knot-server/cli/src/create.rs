@@ -7,7 +7,7 @@ use knot_api::routes::Target;
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::client::{ApiResponse, Body, Client};
+use super::client::{ApiResponse, Client};
 use super::failure::{Exit, Failure};
 
 /// The pauses between attempts. Each attempt tries all known servers, but a load balancer is only one.
@@ -26,10 +26,6 @@ pub(crate) async fn space(
     for delay in RETRY_DELAYS {
         match &result {
             Err(failure) if failure.exit() == Exit::Unreachable => tokio::time::sleep(delay).await,
-            // Older servers accept no key on the smaller side of a partition.
-            Err(failure) if failure.has_code("home_unreachable") && given_key.is_none() => {
-                return client.send(target, Body::Json(request)).await;
-            }
             _ => break,
         }
         result = client.create_once(target, request, &key).await;

@@ -122,7 +122,7 @@ fn fill(heading: &str, indent: usize, names: &[&str]) -> String {
 }
 
 /// Changes the command that has a path. The first word is the name of `command`.
-pub fn change_at(command: Command, path: &str, change: &dyn Fn(Command) -> Command) -> Command {
+fn change_at(command: Command, path: &str, change: &dyn Fn(Command) -> Command) -> Command {
     match path.split_once(' ') {
         None if command.get_name() == path => change(command),
         Some((first, rest)) if command.get_name() == first => {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use knot_api::routes::Entry;
 use knot_input::duration;
-use knot_lasting::{Budget, ONE_LINK, Reader, Stream, Writer, keep, keep_once};
+use knot_lasting::{Budget, Reader, Stream, Writer, keep};
 use knot_protocol::agent::Open;
 use tokio::signal::unix::SignalKind;
 use tokio::time::{sleep, timeout};
@@ -33,7 +33,6 @@ use self::link::Linked;
 pub(crate) use self::patience::Reconnect;
 use self::way::Ways;
 use crate::client::Client;
-use crate::compat;
 use crate::failure::Failure;
 use crate::{termination, tty};
 
@@ -69,13 +68,6 @@ pub(crate) struct Opened {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
     pub(crate) history: Arc<History>,
-    /// Whether a server stands in for an older agent.
-    pub(crate) has_older_agent: bool,
-}
-
-/// Returns whether a failure means that this server has no lasting streams.
-pub(crate) fn is_older_server(failure: &Failure) -> bool {
-    compat::lacks_route(failure)
 }
 
 impl Lasting {
@@ -131,14 +123,10 @@ impl Lasting {
         let dialer = Dialer::new(client, way, entry, space, query, id, Arc::clone(&history));
         let (shared, kept) = (Rc::clone(&self.0), stream.clone());
         self.0.tasks.spawn_local(async move {
-            if id == ONE_LINK {
-                keep_once(&kept, link).await;
-            } else {
-                keep(&kept, link, shared.patience, |attempt| Box::pin(dialer.dial(attempt))).await;
-            }
+            keep(&kept, link, shared.patience, |attempt| Box::pin(dialer.dial(attempt))).await;
             shared.streams.borrow_mut().remove(&key);
         });
-        Ok(Opened { stream, reader, writer, history, has_older_agent: id == ONE_LINK })
+        Ok(Opened { stream, reader, writer, history })
     }
 
     /// Runs the `work` of a command, reports lost connections, and closes the streams afterwards. Each of the

@@ -31,8 +31,6 @@ mod causality;
 mod client;
 mod colours_only;
 mod command_stream;
-#[doc(hidden)]
-pub mod compat;
 mod config;
 mod context;
 mod continuation;
@@ -167,7 +165,6 @@ async fn dispatch(context: &Context, command: Command) -> Result<u8, Failure> {
         Command::Space(Space::Manage(command)) => return spaces::run(context, command).await,
         Command::Space(Space::Offer(command)) => offers::run(context, command).await,
         Command::Space(Space::Consent(command)) => secrets::consent(context, command).await,
-        Command::Space(Space::Old(command)) => compat::run(context, command).await,
         Command::Variable(command) => variables::run(context, command).await,
         Command::User(command) => users::run(context, command).await,
         Command::Group(command) => groups::run(context, command).await,

@@ -180,7 +180,7 @@ pub(crate) async fn request_token(
     match response.value.token {
         Some(token) => Ok((response.value.user, token)),
         None => Err(Failure::not_knot(format!(
-            "{} accepted the password but returned no token; it may be older than this program",
+            "{} accepted the password but returned no token: check the address",
             client.address()
         ))),
     }

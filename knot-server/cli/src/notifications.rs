@@ -163,11 +163,6 @@ async fn set(
     let request = SetChannel { target, delay, format };
     let response: ApiResponse<Channel> =
         context.client()?.send(&routes::SET_CHANNEL.at([name]), Body::Json(&request)).await?;
-    if format.is_some() && response.value.format != format {
-        return Err(Failure::local(
-            "the server has saved the channel without its format: upgrade it",
-        ));
-    }
     let name = clean(name);
     context.output.show(&response.raw, |_| {
         format!("Saved channel {name}; try it with `knot channel test {name}`\n")

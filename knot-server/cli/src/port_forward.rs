@@ -1,7 +1,6 @@
 //! `knot port-forward`: forwards ports of this machine to a space.
 //!
-//! Each TCP connection is a lasting stream, and continues through any server. With an older server,
-//! it has a WebSocket of its own, and ends with that server.
+//! Each TCP connection is a lasting stream, and continues through any server.
 
 mod datagrams;
 
@@ -27,11 +26,11 @@ use super::client::{ApiResponse, Liveness, cause};
 use super::context::Context;
 use super::ensure_running;
 use super::failure::{Exit, Failure};
-use super::lasting::{Lasting, Reconnect, is_older_server};
+use super::lasting::{Lasting, Reconnect};
 use super::ports::number_of;
 use super::termination;
 use super::websocket::{self, WebSocket};
-use knot_api::routes::{self, Entry};
+use knot_api::routes;
 use knot_api::{Observed, Space};
 
 /// Size of the buffer for each direction of a connection, in bytes.
@@ -188,25 +187,13 @@ impl Forwarder {
         let open = Open::Connect(Target::Tcp { host: "localhost".to_owned(), port });
         let (entry, number) = (routes::LASTING_CONNECTION, port.to_string());
         let query = [("port", number.as_str())];
-        match ByteStream::lasting(&self.lasting, entry, &self.space, &query, open).await {
-            Err(failure) if is_older_server(&failure) => {
-                // The connection cannot continue through another server, so it waits for its own one.
-                let socket = self.open(routes::CONNECT_TO_PORT, port, Liveness::Gone).await;
-                socket.map(ByteStream::plain)
-            }
-            opened => opened,
-        }
+        ByteStream::lasting(&self.lasting, entry, &self.space, &query, open).await
     }
 
-    /// Opens a WebSocket to a port. It fails once its server is in the state `limit`.
-    async fn open(
-        &self,
-        entry: Entry<1>,
-        port: u16,
-        limit: Liveness,
-    ) -> Result<WebSocket, Failure> {
-        let (target, port) = (entry.at([&self.space]), port.to_string());
-        websocket::open(self.lasting.client(), &target, &[("port", &port)], limit).await
+    /// Opens a WebSocket for the datagrams of a UDP port. It fails once its server is silent.
+    async fn open_datagrams(&self, port: u16) -> Result<WebSocket, Failure> {
+        let (target, port) = (routes::EXCHANGE_DATAGRAMS.at([&self.space]), port.to_string());
+        websocket::open(self.lasting.client(), &target, &[("port", &port)], Liveness::Silent).await
     }
 
     /// Calls `open`. Retries for a limited time if no server can be reached.

@@ -147,7 +147,6 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let request = AddProvider { name, issuer, client_id, settings: settings.read()? };
             let response: ApiResponse<Provider> =
                 client.send(&routes::ADD_PROVIDER.at([]), Body::Json(&request)).await?;
-            check_audiences(&request.settings, &response.value)?;
             let Provider { name, redirect_uris, .. } = &response.value;
             context.output.show(&response.raw, |_| {
                 let mut text = clean(&format!("Added provider {name}")) + "\n";
@@ -217,25 +216,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 async fn set(context: &Context, name: &str, request: ChangeProvider) -> Result<(), Failure> {
     let response: ApiResponse<Provider> =
         context.client()?.send(&routes::CHANGE_PROVIDER.at([name]), Body::Json(&request)).await?;
-    check_audiences(&request.settings, &response.value)?;
-    let Provider { issuer, client_id, .. } = &response.value;
-    if request.issuer.is_some_and(|wanted| wanted != *issuer)
-        || request.client_id.is_some_and(|wanted| wanted != *client_id)
-    {
-        let why = "the server has kept the issuer and the client id, and changed only the rest: upgrade it";
-        return Err(Failure::local(why));
-    }
     context.output.show(&response.raw, |_| format!("Changed provider {}\n", clean(name)))
-}
-
-/// Returns an error if the server has ignored the audiences, as older ones do.
-fn check_audiences(wanted: &EditProvider, saved: &Provider) -> Result<(), Failure> {
-    match wanted.audiences.iter().flatten().all(|id| saved.audiences.contains(id)) {
-        true => Ok(()),
-        false => {
-            Err(Failure::local("the server has saved everything but the audiences: upgrade it"))
-        }
-    }
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {

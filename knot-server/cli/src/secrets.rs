@@ -185,10 +185,6 @@ pub(crate) async fn git(context: &Context, git: Git) -> Result<(), Failure> {
         false => client.send(&routes::CHANGE_ACCOUNT.at([]), Body::Json(&request)).await?,
     };
     let User { git_name, git_email, dotfiles, .. } = response.value;
-    // An older server ignores the fields that it does not know.
-    if git_name.is_empty() {
-        return Err(Failure::local("this server has no settings for git: use an upgraded server"));
-    }
     let dotfiles = dotfiles.unwrap_or_else(|| "none".to_owned());
     let rows =
         vec![("Name", git_name.into()), ("Email", git_email.into()), ("Dotfiles", dotfiles.into())];

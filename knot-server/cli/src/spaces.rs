@@ -48,9 +48,7 @@ async fn create(
     let client = context.client()?;
     let mut progress = Progress::new(&request.name, context.shows_progress());
     let space =
-        create::space(&client, &routes::CREATE_SPACE.at([]), &request, key.as_deref()).await;
-    let space =
-        if request.repository.is_some() { repository::check_created(space)? } else { space? };
+        create::space(&client, &routes::CREATE_SPACE.at([]), &request, key.as_deref()).await?;
     lifetime::check_created(&space.value, request.ttl)?;
     let name = if request.name.is_empty() { &space.value.name } else { &request.name };
     progress.rename(name);

@@ -1,6 +1,6 @@
 //! `knot ssh`: runs OpenSSH's client with all that it needs for a space, and changes nothing in `~/.ssh`.
 //!
-//! The connection ends in `knot ssh-proxy`. If the server cannot serve that, `ssh` signs in to a gateway with a key.
+//! The connection ends in `knot ssh-proxy`. If a web proxy blocks its WebSocket, `ssh` signs in to a gateway with a key.
 
 use std::{
     fs, io,
@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::{
-    client::{Body, Client, cause},
+    client::{Body, Client, Liveness, cause},
     config::ConfigDir,
     context::Context,
     copies::Copies,
@@ -23,6 +23,7 @@ use crate::{
     failure::{Exit, Failure},
     ssh_config,
     text::clean,
+    websocket,
 };
 
 /// The directory, within that of the configuration, with a key for each API token.
@@ -41,7 +42,7 @@ pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Resu
     let known_hosts = pin(directory, &gateways)?;
     let mut ssh = Command::new("ssh");
     let addresses = ssh_config::addresses(&gateways.gateways);
-    let options = if ssh_config::probe_proxy(&client, &space.id).await.is_ok() {
+    let options = if reaches_proxy_route(&client, &space.id).await {
         ssh.envs(context.given_variables());
         ssh_config::proxy_options(&known_hosts, directory, &space.id, &addresses)
     } else {
@@ -65,6 +66,12 @@ pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Resu
     let entry = if words.is_empty() { Entry::Interactive } else { Entry::Command };
     ensure_running(context, &client, space, entry).await?;
     Err(cannot_run("ssh", &ssh.exec()))
+}
+
+/// Returns whether the WebSocket that `knot ssh-proxy` needs can be opened. Some web proxies block it.
+async fn reaches_proxy_route(client: &Client, space: &str) -> bool {
+    let target = routes::OPEN_SSH.at([space]);
+    websocket::open(client, &target, &[("resumed", "true")], Liveness::Silent).await.is_ok()
 }
 
 /// Writes the host key to a file of its own, so that commands for several clusters can run at once.
@@ -103,7 +110,7 @@ async fn own_key(
     }
     let key = read()?;
     let added = find(&key);
-    // A server that is not upgraded yet adds the key without its token.
+    // If the account has the key without a token, adding it again ties it to this one.
     if added.is_none_or(|key| key.token.is_none()) {
         // ssh may reach any of the gateways next.
         let copies = Copies::new(Some((gateways as u64).min(MAX_COPIES)));

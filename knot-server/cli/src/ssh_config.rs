@@ -14,14 +14,11 @@ use std::{
 use clap::Args;
 use knot_input::text::{self, TextError};
 use serde_json::json;
-use uuid::Uuid;
 
-use super::client::{Client, Liveness};
+use super::client::Client;
 use super::config::ConfigDir;
 use super::context::Context;
 use super::failure::Failure;
-use super::lasting::is_older_server;
-use super::websocket;
 use knot_api::{Gateway, Gateways, routes};
 
 /// Name under which `known_hosts` stores the host key that all servers share.
@@ -51,19 +48,10 @@ pub(crate) struct SshConfig {
 pub(crate) async fn run(context: &Context, options: SshConfig) -> Result<(), Failure> {
     let client = context.client()?;
     let Gateways { host_key, gateways } = gateways(&client).await?;
-    let is_older = probe_proxy(&client, &Uuid::nil().to_string())
-        .await
-        .is_err_and(|failure| is_older_server(&failure));
-    if is_older {
-        eprintln!(
-            "knot: this server is of an earlier release, so ssh needs a key, and ends with its server; repeat this command after the upgrade"
-        );
-    }
     let ssh_dir = ssh_dir()?;
     let config_dir =
         context.config_dir.as_ref().ok_or_else(|| Failure::local("HOME is not set"))?;
-    let own_key = Some(config_dir.file(OWN_KEY)).filter(|_| !is_older);
-    let config = config(&ssh_dir, own_key.as_deref(), &this_program(), &gateways);
+    let config = config(&ssh_dir, &config_dir.file(OWN_KEY), &this_program(), &gateways);
     let known_hosts = known_hosts(&host_key);
     if !options.write {
         let result = json!({ "config": config, "known_hosts": known_hosts });
@@ -80,12 +68,6 @@ pub(crate) async fn run(context: &Context, options: SshConfig) -> Result<(), Fai
     context
         .output
         .show(&result, |_| "Wrote ~/.ssh/knot_config; connect with `ssh SPACE.knot`\n".to_owned())
-}
-
-/// Tries the WebSocket that `knot ssh-proxy` needs. An older server does not open it, nor do some web proxies.
-pub(crate) async fn probe_proxy(client: &Client, space: &str) -> Result<(), Failure> {
-    let target = routes::OPEN_SSH.at([space]);
-    websocket::open(client, &target, &[("resumed", "true")], Liveness::Silent).await.map(drop)
 }
 
 /// Returns the cluster's gateways. Fails if there is none.
@@ -215,31 +197,26 @@ fn split_address(address: &str) -> (String, String) {
 
 /// Returns the configuration: a block for each server, one for the first that responds if there are
 /// several, and one for the names of spaces. `knot` is the path of this program, and `own_key` the
-/// directory of its host key. Without that, spaces are reached by a jump, as older servers need it.
-fn config(ssh_dir: &Path, own_key: Option<&Path>, knot: &Path, gateways: &[Gateway]) -> String {
+/// directory of its host key.
+fn config(ssh_dir: &Path, own_key: &Path, knot: &Path, gateways: &[Gateway]) -> String {
     let (known_hosts, addresses) = (ssh_dir.join("knot_known_hosts"), addresses(gateways));
     let lines = |settings: &[String]| format!("    {}\n", settings.join("\n    "));
     let pinned = lines(&pinning(&[known_hosts.as_path()]));
-    let (mut text, mut jump) = (String::new(), String::new());
+    let mut text = String::new();
     for gateway in gateways {
         let (host, port) = split_address(&gateway.address);
         let name = clean(&gateway.server).replace(' ', "-");
         text.push_str(&format!(
             "# `ssh SPACE@{name}.knot-server`\nHost {name}.knot-server\n    HostName {host}\n    Port {port}\n{pinned}    {KEEPALIVE}\n\n"
         ));
-        jump = format!("{name}.knot-server");
     }
     if gateways.len() > 1 {
         text.push_str(&format!(
             "# `ssh SPACE@{ANY_SERVER}`, through the first server that responds\nHost {ANY_SERVER}\n{}\n",
             lines(&dial_settings(knot, &known_hosts, &addresses))
         ));
-        ANY_SERVER.clone_into(&mut jump);
     }
-    let settings = match own_key {
-        Some(own_key) => lines(&proxy_settings(knot, &known_hosts, own_key, "'%h'", &addresses)),
-        None => format!("    ProxyJump {jump}\n{pinned}    {KEEPALIVE}\n"),
-    };
+    let settings = lines(&proxy_settings(knot, &known_hosts, own_key, "'%h'", &addresses));
     text.push_str(&format!(
         "# `ssh SPACE.knot`, and `ssh USER+SPACE.knot` for spaces that others share with you\nHost *.knot\n{settings}"
     ));
@@ -333,7 +310,7 @@ mod tests {
         fs::write(ssh_dir.join("config"), "Host other\n    Port 2\n").unwrap();
         fs::write(ssh_dir.join("knot_config"), "# mine\n").unwrap();
         let gateways = [Gateway { server: "a".to_owned(), address: "host:2222".to_owned() }];
-        let config = config(&ssh_dir, Some(Path::new("/k")), Path::new("/bin/knot"), &gateways);
+        let config = config(&ssh_dir, Path::new("/k"), Path::new("/bin/knot"), &gateways);
         write(&ssh_dir, &config, "k\n").unwrap();
         let all = || {
             ["config", "knot_config", "knot_known_hosts"]
@@ -387,14 +364,11 @@ mod tests {
             address: format!("{name}.example:2222"),
         };
         let knot = Path::new("/opt/100% knot's/knot");
-        let one = config(Path::new("/f"), Some(Path::new("/k")), knot, &[gateway("a")]);
+        let one = config(Path::new("/f"), Path::new("/k"), knot, &[gateway("a")]);
         assert!(one.contains("ssh-proxy") && !one.contains("ssh-dial"), "{one}");
-        let two =
-            config(Path::new("/f"), Some(Path::new("/k")), knot, &[gateway("a"), gateway("b")]);
+        let two = config(Path::new("/f"), Path::new("/k"), knot, &[gateway("a"), gateway("b")]);
         let command = r"    ProxyCommand '/opt/100%% knot'\''s/knot' ssh-dial 'a.example:2222' 'b.example:2222'";
         assert!(two.lines().any(|line| line == command), "{two}");
-        let older = config(Path::new("/f"), None, knot, &[gateway("a"), gateway("b")]);
-        assert!(older.contains("Host *.knot\n    ProxyJump knot-servers\n"), "{older}");
         let (servers, spaces) = two.split_once("Host *.knot\n").unwrap();
         let spaces: Vec<_> = spaces.lines().map(str::trim).collect();
         for setting in [
@@ -411,7 +385,7 @@ mod tests {
     fn ipv6_addresses_have_brackets_only_before_a_port() {
         let gateways = ["[fd00::1]:22", "[fe80::1%2]:23"]
             .map(|address| Gateway { server: "a".to_owned(), address: address.to_owned() });
-        let text = config(Path::new("/f"), Some(Path::new("/k")), Path::new("/knot"), &gateways);
+        let text = config(Path::new("/f"), Path::new("/k"), Path::new("/knot"), &gateways);
         assert!(text.contains("HostName fd00::1\n    Port 22\n    HostKeyAlias "), "{text}");
         assert!(text.contains("HostName fe80::1%%2\n"), "{text}");
         assert!(text.contains("ssh-dial '[fd00::1]:22' '[fe80::1%%2]:23'\n"), "{text}");
@@ -423,8 +397,7 @@ mod tests {
             server: server.to_owned(),
             address: "h'; touch '\n%h:1".to_owned(),
         });
-        let text =
-            config(Path::new("/f"), Some(Path::new("/k")), Path::new("/bin/knot"), &gateways);
+        let text = config(Path::new("/f"), Path::new("/k"), Path::new("/bin/knot"), &gateways);
         let commands: Vec<&str> =
             text.lines().filter(|line| line.trim().starts_with("ProxyCommand")).collect();
         let address = r"'h'\''; touch '\''%%h:1'";

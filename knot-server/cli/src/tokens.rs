@@ -98,38 +98,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     }
 }
 
-/// Maximum number of servers to skip because they are too old for a token.
-const MAX_OLD_SERVERS: usize = 8;
-
 /// Creates a token. A shell script can assign the output to a variable: explanations go to stderr.
 async fn create(context: &Context, request: &CreateToken) -> Result<(), Failure> {
     let (client, target) = (context.client()?, routes::CREATE_TOKEN.at([]));
-    let is_too_old = |failure: &Failure| {
-        request.confined.is_some() && crate::compat::lacks_confined_tokens(failure)
-    };
-    let mut response = client.send::<CreatedToken, _>(&target, Body::Json(request)).await;
-    for _ in 0..MAX_OLD_SERVERS {
-        if !(response.as_ref().is_err_and(is_too_old) && client.leave().await) {
-            break;
-        }
-        response = client.send(&target, Body::Json(request)).await;
-    }
-    let response: ApiResponse<CreatedToken> =
-        response.map_err(|failure| match is_too_old(&failure) {
-            true => {
-                Failure::operation("this server is too old for confined tokens: use another one")
-            }
-            false => failure,
-        })?;
+    let response: ApiResponse<CreatedToken> = client.send(&target, Body::Json(request)).await?;
     let CreatedToken { token, secret } = &response.value;
-    // An older server ignores the fields that it does not know.
-    let has_repositories = |limits: &Confinement| !limits.repositories.is_empty();
-    if request.confined.as_ref().is_some_and(has_repositories)
-        && !token.confined.as_ref().is_some_and(has_repositories)
-    {
-        client.delete(&routes::DELETE_MY_TOKEN.at([token.id.as_str()])).await?;
-        return Err(Failure::operation("this server is too old for --repo: use another one"));
-    }
     context.output.show(&response.raw, |_| format!("{}\n", clean(secret)))?;
     if context.shows_progress() {
         let (name, scopes) = (clean(&token.name), clean(&token.purpose()));

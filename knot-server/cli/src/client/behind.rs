@@ -137,7 +137,6 @@ impl Client {
     fn is_worth_repeating(&self, failure: &Failure) -> bool {
         let causality = self.shared.causality.borrow();
         failure.has_code(CODE_BEHIND)
-            && causality.knows_holders()
             && causality.mark().is_none_or(|mark| {
                 matches!(mark.reason, BehindReason::Unreachable | BehindReason::Stalled)
             })

@@ -1,7 +1,7 @@
 //! Reads responses, and turns refusals and broken connections into failures.
 
 use bytes::Bytes;
-use knot_api::{CODE_BEHIND, Problem};
+use knot_api::Problem;
 use reqwest::{Response, StatusCode, header};
 use serde_json::Value;
 
@@ -82,9 +82,6 @@ impl Client {
                 _ => self.not_knot(&format!("it returned {status} without a problem description")),
             };
         };
-        if problem.code == CODE_BEHIND {
-            self.shared.causality.borrow_mut().refused();
-        }
         let source = self.token_source.filter(|_| problem.code == "unauthenticated");
         let first =
             source.map(|source| format!("correct {source}, or remove it and ")).unwrap_or_default();

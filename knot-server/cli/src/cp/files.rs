@@ -28,8 +28,6 @@ pub(super) struct Files {
     /// Number of bytes in one read or write.
     data_len: u32,
     has_posix_rename: bool,
-    /// Whether the server replaces bytes that are not UTF-8 by U+FFFD, as older agents do.
-    alters_names: bool,
 }
 
 /// An open file or directory.
@@ -47,7 +45,6 @@ impl Files {
         };
         let extensions = unpack::<(Bytes, Bytes)>(extensions.0).map_err(|_| Error::invalid())?;
         let has = |wanted: &str| extensions.iter().any(|(name, _)| name == wanted);
-        let probe = session.send(Request::Realpath { path: b"/\xff"[..].into() }).await?;
         let mut data_len = DEFAULT_DATA_LEN;
         if has(LIMITS)
             && let Response::Extended { values } = session.call(Request::Limits).await?
@@ -56,40 +53,33 @@ impl Files {
         {
             data_len = u32::try_from(read.min(write)).unwrap_or(MAX_DATA).min(MAX_DATA);
         }
-        let alters_names = matches!(
-            session.receive(probe).await?,
-            Response::Names { names } if names.iter().any(|name| has_replacement(&name.name))
-        );
-        Ok(Self { session, data_len, has_posix_rename: has(POSIX_RENAME), alters_names })
+        Ok(Self { session, data_len, has_posix_rename: has(POSIX_RENAME) })
     }
 
     /// Returns the attributes of a path, following links.
     pub(super) async fn stat(&mut self, path: &RemotePath) -> Result<Attributes, Error> {
-        let request = Request::Stat { path: self.checked(path)? };
+        let request = Request::Stat { path: path.bytes() };
         attributes(path, self.session.call(request).await?)
     }
 
     /// Like [`Files::stat`]; `None` if the path leads nowhere.
     pub(super) async fn find(&mut self, path: &RemotePath) -> Result<Option<Attributes>, Error> {
-        let request = Request::Stat { path: self.checked(path)? };
+        let request = Request::Stat { path: path.bytes() };
         attributes_if_present(path, self.session.call(request).await?)
     }
 
     /// Like [`Files::find`], without following a link.
     pub(super) async fn entry(&mut self, path: &RemotePath) -> Result<Option<Attributes>, Error> {
-        let request = Request::Lstat { path: self.checked(path)? };
+        let request = Request::Lstat { path: path.bytes() };
         attributes_if_present(path, self.session.call(request).await?)
     }
 
-    /// Returns the attributes of a listed entry, and asks for them if the listing is not reliable.
+    /// Returns the attributes of a listed entry, and asks for them if the listing lacks its mode.
     pub(super) async fn confirm(
         &mut self,
         path: &RemotePath,
         listed: Attributes,
     ) -> Result<Attributes, Error> {
-        if self.may_be_altered(&path.bytes()) {
-            return self.entry(path).await?.ok_or_else(|| not_utf8(path));
-        }
         match listed.mode {
             Some(_) => Ok(listed),
             None => self.entry(path).await?.ok_or_else(|| Error::changed(path)),
@@ -98,10 +88,9 @@ impl Files {
 
     /// Returns the absolute path without links.
     pub(super) async fn resolve(&mut self, path: &RemotePath) -> Result<RemotePath, Error> {
-        let request = Request::Realpath { path: self.checked(path)? };
+        let request = Request::Realpath { path: path.bytes() };
         match self.session.call(request).await? {
             Response::Names { names } => match names.into_iter().next() {
-                Some(found) if self.may_be_altered(&found.name) => Err(not_utf8(path)),
                 Some(found) => Ok(RemotePath::new(found.name)),
                 None => Err(Error::invalid()),
             },
@@ -111,28 +100,28 @@ impl Files {
 
     /// Creates a directory that only its owner can use.
     pub(super) async fn create_directory(&mut self, path: &RemotePath) -> Result<(), Error> {
-        let request = Request::Mkdir { path: self.checked(path)?, attributes: with_mode(0o700) };
+        let request = Request::Mkdir { path: path.bytes(), attributes: with_mode(0o700) };
         done(path, self.session.call(request).await?)
     }
 
     pub(super) async fn set(&mut self, path: &RemotePath, new: Attributes) -> Result<(), Error> {
-        let request = Request::Setstat { path: self.checked(path)?, attributes: new };
+        let request = Request::Setstat { path: path.bytes(), attributes: new };
         done(path, self.session.call(request).await?)
     }
 
     pub(super) async fn remove(&mut self, path: &RemotePath) -> Result<(), Error> {
-        let request = Request::Remove { path: self.checked(path)? };
+        let request = Request::Remove { path: path.bytes() };
         done(path, self.session.call(request).await?)
     }
 
     pub(super) async fn remove_directory(&mut self, path: &RemotePath) -> Result<(), Error> {
-        let request = Request::Rmdir { path: self.checked(path)? };
+        let request = Request::Rmdir { path: path.bytes() };
         done(path, self.session.call(request).await?)
     }
 
     /// Renames a file, and replaces an existing one.
     pub(super) async fn rename(&mut self, old: &RemotePath, new: &RemotePath) -> Result<(), Error> {
-        let (from, to) = (self.checked(old)?, self.checked(new)?);
+        let (from, to) = (old.bytes(), new.bytes());
         if self.has_posix_rename {
             return done(new, self.session.call(Request::PosixRename { from, to }).await?);
         }
@@ -149,12 +138,12 @@ impl Files {
         how: OpenFlags,
     ) -> Result<Handle, Error> {
         let attributes = with_mode(0o600);
-        let request = Request::Open { path: self.checked(path)?, flags: how, attributes };
+        let request = Request::Open { path: path.bytes(), flags: how, attributes };
         handle(path, self.session.call(request).await?)
     }
 
     pub(super) async fn open_directory(&mut self, path: &RemotePath) -> Result<Handle, Error> {
-        let request = Request::Opendir { path: self.checked(path)? };
+        let request = Request::Opendir { path: path.bytes() };
         handle(path, self.session.call(request).await?)
     }
 
@@ -289,23 +278,6 @@ impl Files {
         }
         Ok(done)
     }
-
-    /// Returns the bytes of a path, unless the server would use another path in its place.
-    fn checked(&self, path: &RemotePath) -> Result<Bytes, Error> {
-        let bytes = path.bytes();
-        if self.alters_names && str::from_utf8(&bytes).is_err() {
-            return Err(not_utf8(path));
-        }
-        Ok(bytes)
-    }
-
-    fn may_be_altered(&self, received: &[u8]) -> bool {
-        self.alters_names && has_replacement(received)
-    }
-}
-
-fn has_replacement(name: &[u8]) -> bool {
-    name.utf8_chunks().any(|chunk| chunk.valid().contains(char::REPLACEMENT_CHARACTER))
 }
 
 pub(super) fn with_mode(mode: u32) -> Attributes {
@@ -357,9 +329,4 @@ fn failed(path: &RemotePath, response: Response) -> Error {
         _ => shown(&message),
     };
     Error::Entry(Failure::operation(format!("cannot access {path} in the space: {reason}")))
-}
-
-fn not_utf8(path: &RemotePath) -> Error {
-    let reason = "the space's agent is too old for names that are not UTF-8; restart the space";
-    Error::entry(path, reason)
 }

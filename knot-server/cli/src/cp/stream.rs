@@ -7,7 +7,7 @@ use crate::byte_stream::ByteStream;
 use crate::carrier::Carrier;
 use crate::client::{Client, Liveness};
 use crate::failure::{Exit, Failure};
-use crate::lasting::{Lasting, is_older_server};
+use crate::lasting::Lasting;
 use crate::websocket;
 
 /// The states of a space in which a connection succeeds.
@@ -65,8 +65,7 @@ pub(super) async fn open(
     }
     // Confined tokens and stopped spaces have only the plain route.
     let needs_plain = |failure: &Failure| {
-        is_older_server(failure)
-            || failure.has_code("forbidden")
+        failure.has_code("forbidden")
             || reach == Reach::AlsoStopped && failure.has_code("not_running")
     };
     match ByteStream::lasting(lasting, routes::LASTING_FILES, space, &[], Open::Sftp).await {
@@ -85,8 +84,7 @@ pub(super) async fn open_plain(
     let query: &[(&str, &str)] = match reach {
         Reach::Running => &[],
         Reach::AlsoStopped => &[("stopped", "true")],
-        // An older server has these volumes at the same paths, if the space is stopped.
-        Reach::Unused => &[("stopped", "true"), ("unused", "true")],
+        Reach::Unused => &[("unused", "true")],
     };
     let socket = websocket::open(client, &target, query, Liveness::Silent).await?;
     Ok(Connection::of(ByteStream::plain(socket), client, reach))

@@ -18,7 +18,6 @@ use super::history::History;
 use super::link;
 use super::way::{Miss, Way};
 use crate::client::Client;
-use crate::compat;
 use crate::failure::{Exit, Failure};
 
 /// How long a question about the space may take.
@@ -78,10 +77,6 @@ impl Dialer {
             Ok(Ok(linked)) => Ok(linked.link),
             Ok(Err(why)) => Err(Miss::Refused(why)),
             Err(failure) if is_denial(&failure) => Err(Miss::Denied(failure)),
-            Err(failure) if compat::lacks_route(&failure) => Err(Miss::Later(format!(
-                "{} is too old to resume connections",
-                self.client.address()
-            ))),
             Err(failure) => Err(Miss::Later(failure.to_string())),
         }
     }
@@ -131,8 +126,7 @@ impl Dialer {
 /// Returns whether waiting cannot help. Anything unknown may pass, such as the sign-in page of a hotel's network.
 fn is_denial(failure: &Failure) -> bool {
     match failure.exit() {
-        Exit::NotAllowed => true,
-        Exit::NotFound => !compat::lacks_route(failure),
+        Exit::NotAllowed | Exit::NotFound => true,
         Exit::Conflict => !failure.has_code("home_unreachable"),
         // The client has tried all other servers that it knows.
         _ => failure.has_code("server_removed"),
@@ -145,23 +139,22 @@ mod tests {
 
     #[test]
     fn only_a_lost_right_or_space_is_a_denial() {
-        for (status, code, detail, expected) in [
-            (401, "unauthenticated", "", true),
-            (403, "forbidden", "", true),
-            (403, "port_closed", "", true),
-            (404, "not_found", "there is no space `dev`", true),
-            (409, "not_running", "", true),
-            (503, "server_removed", "", true),
-            (404, "not_found", "no such path: see /api/v1/openapi.json", false),
-            (409, "home_unreachable", "", false),
-            (500, "internal", "", false),
-            (502, "agent_unreachable", "", false),
-            (503, "behind", "", false),
-            (503, "busy", "", false),
-            (503, "draining", "", false),
+        for (status, code, expected) in [
+            (401, "unauthenticated", true),
+            (403, "forbidden", true),
+            (403, "port_closed", true),
+            (404, "not_found", true),
+            (409, "not_running", true),
+            (503, "server_removed", true),
+            (409, "home_unreachable", false),
+            (500, "internal", false),
+            (502, "agent_unreachable", false),
+            (503, "behind", false),
+            (503, "busy", false),
+            (503, "draining", false),
         ] {
-            let failure = Failure::with_status(status, code, "No", detail);
-            assert_eq!(is_denial(&failure), expected, "{code}: {detail}");
+            let failure = Failure::with_status(status, code, "No", "");
+            assert_eq!(is_denial(&failure), expected, "{code}");
         }
         assert!(!is_denial(&Failure::unreachable("")) && !is_denial(&Failure::not_knot("")));
     }

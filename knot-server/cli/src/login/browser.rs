@@ -37,7 +37,7 @@ pub(super) async fn request_token(
     address: &Address,
     name: &str,
 ) -> Result<String, Failure> {
-    check_server(client, address).await?;
+    check_server(client).await?;
     let verifier = hex(&rand::random::<[u8; 32]>());
     let mut link = address.page("/sign-in/command");
     let challenge = ApproveCommand::challenge_for(&verifier);
@@ -61,13 +61,9 @@ pub(super) async fn request_token(
     })
 }
 
-/// Fails unless the server responds and can exchange codes, before the user opens a browser.
-async fn check_server(client: &Client, address: &Address) -> Result<(), Failure> {
+/// Fails unless the server responds, before the user opens a browser.
+async fn check_server(client: &Client) -> Result<(), Failure> {
     match client.probe(&routes::REDEEM_CODE.at([])).await {
-        Err(failure) if failure.has_code("not_found") => Err(Failure::operation(format!(
-            "{address} is too old to sign in through a browser: use --user NAME, or create an API \
-             token on its page Account and use --token TOKEN"
-        ))),
         Err(failure) if !failure.has_code("method_not_allowed") => Err(failure),
         _ => Ok(()),
     }

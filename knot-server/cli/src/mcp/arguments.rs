@@ -42,15 +42,6 @@ impl Parameter {
         Self { name, kind, is_required: false, description }
     }
 
-    /// Creates a parameter of an earlier release. Calls may use it, but the schema omits it.
-    pub(super) const fn unlisted(name: &'static str, kind: Kind) -> Self {
-        Self::optional(name, kind, "")
-    }
-
-    fn is_listed(&self) -> bool {
-        !self.description.is_empty()
-    }
-
     fn schema(&self) -> Value {
         let description = self.description;
         match self.kind {
@@ -91,8 +82,8 @@ fn number(value: &Value) -> Option<u64> {
 
 /// Returns the JSON schema of a tool's arguments.
 pub(super) fn schema(parameters: &[Parameter]) -> Value {
-    let listed = parameters.iter().filter(|one| one.is_listed());
-    let properties: Map<_, _> = listed.map(|one| (one.name.to_owned(), one.schema())).collect();
+    let properties: Map<_, _> =
+        parameters.iter().map(|one| (one.name.to_owned(), one.schema())).collect();
     let required: Vec<_> =
         parameters.iter().filter(|one| one.is_required).map(|one| one.name).collect();
     json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false })
@@ -110,8 +101,7 @@ impl Arguments {
         given.retain(|_, value| !value.is_null());
         for (name, value) in &given {
             let Some(parameter) = parameters.iter().find(|one| one.name == name) else {
-                let listed = parameters.iter().filter(|one| one.is_listed());
-                let known = Vec::from_iter(listed.map(|one| one.name)).join(", ");
+                let known = Vec::from_iter(parameters.iter().map(|one| one.name)).join(", ");
                 return Err(Failure::usage(format!(
                     "unknown argument `{name}`: this tool has [{known}]"
                 )));

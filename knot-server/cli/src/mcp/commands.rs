@@ -103,7 +103,7 @@ pub(super) async fn run(call: &Call<'_>) -> Answer {
                 pending::<()>().await;
             };
             call.cancel.run_until_cancelled(timeout(limit, fed)).await;
-            // An older agent or server ignores the time limit.
+            // The agent keeps the time limit itself, but learns of a cancellation only by this signal.
             timeout(SEND_TIMEOUT, to_command.send(ClientMessage::Signal(SIGKILL))).await.ok();
             wait_for_kill(&carrier).await
         };

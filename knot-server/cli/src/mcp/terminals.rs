@@ -53,9 +53,6 @@ async fn create(call: &Call<'_>, terminal: Uuid) -> Answer {
 }
 
 pub(super) async fn read(call: &Call<'_>) -> Answer {
-    if call.arguments.switch("stop") {
-        return stop(call).await;
-    }
     follow(call, find(call).await?, Vec::new(), 10).await
 }
 

@@ -291,7 +291,6 @@ const TOOLS: &[Tool] = &[
             OFFSET,
             Parameter::optional("length", Number(1, 32 << 10), "The maximum number of bytes."),
             LONG_WAIT,
-            Parameter::unlisted("stop", Switch),
         ],
         run: |call| Box::pin(terminals::read(call)),
     },

@@ -144,7 +144,7 @@ fn lost() -> Failure {
 
 /// Returns the failure for a connection that was closed or lost. Leaves a server that cannot reach the space.
 async fn failure(call: &Call<'_>, closed: Option<Closed>) -> Failure {
-    // An older server keeps waiting for the space, and sends no reason.
+    // A server that is cut off may send no reason in time.
     if closed.as_ref().is_none_or(|closed| closed.reason == Reason::Unreachable) {
         call.client.leave_if_cut_off(call.space()).await;
     }

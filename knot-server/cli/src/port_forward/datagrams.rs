@@ -13,9 +13,8 @@ use tokio::time::{Instant, timeout};
 use tokio_tungstenite::tungstenite::{Bytes, Message};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Forwarder, Liveness, cause};
+use super::{Forwarder, cause};
 use knot_api::ports::MAX_DATAGRAM;
-use knot_api::routes;
 
 /// Maximum number of concurrent senders.
 const MAX_SENDERS: usize = 256;
@@ -93,7 +92,7 @@ async fn forward_sender(
     port: u16,
     mut datagrams: mpsc::Receiver<Bytes>,
 ) -> Result<(), String> {
-    let open = || forwarder.open(routes::EXCHANGE_DATAGRAMS, port, Liveness::Silent);
+    let open = || forwarder.open_datagrams(port);
     let opened = forwarder.retry(open).await;
     let opened = opened.map_err(|failure| failure.to_string())?;
     let (mut sink, mut stream) = opened.split();

@@ -47,14 +47,6 @@ pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure
     if body.repository_url.is_none() && body.repository_ref.is_none() {
         return context.output.show(&space.raw, |_| format!("Changed {name}\n"));
     }
-    let now = space.value.repository.unwrap_or_default();
-    if body.repository_url.is_some_and(|url| url != now.url)
-        || body.repository_ref.is_some_and(|wanted| wanted != now.reference.unwrap_or_default())
-    {
-        return Err(Failure::operation(format!(
-            "the repository of {name} was not changed: this server is too old; create a new space"
-        )));
-    }
     context.output.show(&space.raw, |_| {
         format!("Changed {name}; clone its repository with `knot space restart {name}`\n")
     })

@@ -21,8 +21,8 @@ use crate::wait::Goal;
 use crate::{diagnostics, exec, logs, ports, ssh, terminal};
 
 const SSH_HELP: &str = "\
-Your API token signs you in, and the connection outlives servers, networks and sleep. With a server
-of an earlier release, knot adds an SSH key to your account instead. For scp, rsync and editors, see
+Your API token signs you in, and the connection outlives servers, networks and sleep. If a web proxy
+blocks WebSockets, knot adds an SSH key to your account instead. For scp, rsync and editors, see
 `knot ssh-config`.";
 
 #[derive(Debug, Subcommand)]
@@ -343,7 +343,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
     let result = match command {
         Command::Create {
             name,
-            mut template,
+            template,
             mut repository,
             start,
             no_start,
@@ -354,7 +354,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             wait,
         } => {
             let name = repository::take_address(name, &mut repository, template.is_some())?;
-            let repository = repository::request(repository, &mut template)?;
+            let repository = repository::request(repository)?;
             let request = CreateSpace {
                 name: name.unwrap_or_default(),
                 template: template.unwrap_or_default(),

@@ -215,10 +215,8 @@ async fn pushed_branches(client: &Client, space: &Space) -> Result<Vec<ProposedB
     let (target, query) = (routes::REVIEW_SPACE.at([&space.id]), [("no_diff", "true")]);
     let response: Result<ApiResponse<Review>, Failure> = client.query(&target, &query).await;
     let review = match response {
-        // A confined token may read no review, and older servers have none.
-        Err(failure) if failure.has_code("forbidden") || failure.has_code("not_found") => {
-            return Ok(Vec::new());
-        }
+        // A confined token may read no review.
+        Err(failure) if failure.has_code("forbidden") => return Ok(Vec::new()),
         response => response?.value,
     };
     if space.confined_to.is_some() {

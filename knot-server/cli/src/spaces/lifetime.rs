@@ -44,11 +44,11 @@ fn show(context: &Context, response: &ApiResponse<Space>, first: &str) -> Result
     })
 }
 
-/// Returns an error if a server has ignored the time to live of a new space.
+/// Returns an error if a space lacks the requested time to live, because an earlier request with its key has created it.
 pub(super) fn check_created(space: &Space, ttl: Option<u64>) -> Result<(), Failure> {
     match ttl.is_some() && space.deadline.is_none() {
         true => Err(Failure::operation(format!(
-            "the space {} has no time to live: its key was used before, or this server is too old; delete it yourself",
+            "the space {} has no time to live: its key was used before; delete it yourself",
             space.name
         ))),
         false => Ok(()),

@@ -7,14 +7,12 @@ use knot_input::repository::Address;
 
 use super::arguments::Repository;
 use crate::{
-    client::{ApiResponse, Client},
+    client::Client,
     failure::Failure,
     input::read_line,
     text::{Cell, Colour, clean},
     time::format_duration,
 };
-
-const TOO_OLD: &str = "this server is too old for repositories: ask an admin to upgrade it";
 
 /// Moves an address from the place of the name to `options`, and returns the name that is left.
 pub(super) fn take_address(
@@ -52,12 +50,8 @@ pub(super) fn take_address(
     Err(Failure::usage(format!("cannot create the space: {why}")))
 }
 
-/// Returns the repository to send, if the options name one. It then takes the template, so that an older
-/// server refuses the request.
-pub(super) fn request(
-    options: Repository,
-    template: &mut Option<String>,
-) -> Result<Option<NewRepository>, Failure> {
+/// Returns the repository to send, if the options name one.
+pub(super) fn request(options: Repository) -> Result<Option<NewRepository>, Failure> {
     let Repository { repo, reference, config, token_stdin, token_user } = options;
     let Some(repo) = repo else { return Ok(None) };
     // An address with a password must not even be sent.
@@ -66,24 +60,7 @@ pub(super) fn request(
     let token = token_stdin.then(|| read_line("token")).transpose()?;
     let token_user = token_user.or(url.http_user().filter(|_| token_stdin).map(str::to_owned));
     let url = url.to_string();
-    Ok(Some(NewRepository { url, reference, config, template: template.take(), token, token_user }))
-}
-
-/// Explains the response of a server that does not know repositories.
-pub(super) fn check_created(
-    response: Result<ApiResponse<Space>, Failure>,
-) -> Result<ApiResponse<Space>, Failure> {
-    match response {
-        Err(failure) if failure.to_string().contains("missing field `") => {
-            Err(Failure::operation(format!("no space was created: {TOO_OLD}")))
-        }
-        Ok(ApiResponse { value: Space { repository: None, name, .. }, .. }) => {
-            Err(Failure::operation(format!(
-                "the space {name} has no repository: its key was used before, or {TOO_OLD}"
-            )))
-        }
-        response => response,
-    }
+    Ok(Some(NewRepository { url, reference, config, template: None, token, token_user }))
 }
 
 /// Returns the lines that follow the outcome of a start: what still runs, what has failed, and what was
@@ -249,7 +226,7 @@ mod tests {
         ] {
             let (page, mut given) = (format!("{host}/team/shop/pull/7"), options(None, given));
             assert_eq!(take_address(Some(page), &mut given, false).unwrap(), None);
-            let sent = request(given, &mut None).unwrap().unwrap();
+            let sent = request(given).unwrap().unwrap();
             assert_eq!(sent.url, format!("https://{host}/team/shop"));
             assert_eq!(sent.reference.as_deref(), Some(expected));
         }
@@ -258,7 +235,7 @@ mod tests {
     #[test]
     fn the_option_opens_a_page_whose_address_names_no_repository() {
         for page in ["github.com/team/shop/pull/new/fix", "git.example/team/shop/-/tree/fix"] {
-            let sent = request(options(Some(page), None), &mut None).unwrap().unwrap();
+            let sent = request(options(Some(page), None)).unwrap().unwrap();
             assert!(sent.url.ends_with("/team/shop"), "{}", sent.url);
             assert_eq!(sent.reference.as_deref(), Some("fix"));
         }
@@ -267,7 +244,7 @@ mod tests {
     #[test]
     fn an_address_with_two_readings_is_sent_as_it_is_and_a_failed_clone_names_the_other() {
         let url = "https://git.example/team/shop/src/branch/a&b";
-        let sent = request(options(Some(url), None), &mut None).unwrap().unwrap();
+        let sent = request(options(Some(url), None)).unwrap().unwrap();
         assert_eq!((&sent.url, sent.reference), (&url.replace('&', "%26"), None));
         let advice =
             correction("shop", &SpaceRepository { url: sent.url, ..SpaceRepository::default() });

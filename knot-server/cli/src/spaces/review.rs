@@ -39,8 +39,10 @@ fn text(review: &Review) -> String {
     if let Some(unpushed) = &review.unpushed {
         lines.push("Not pushed:".to_owned());
         lines.extend(changes(unpushed));
-    } else if review.branches.is_empty() {
-        lines.extend(since_start(review));
+    } else if review.branches.is_empty()
+        && let Some(problem) = &review.diff_problem
+    {
+        lines.push(format!("No complete diff: {}", problem.replace('\n', " ")));
     }
     visible(&(lines.join("\n") + "\n"))
 }
@@ -61,22 +63,6 @@ fn changes(changes: &ReviewChanges) -> Vec<String> {
         lines.push(format!("  Changes{since} (from {source}):{end}"));
     }
     lines.extend(changes.lines().into_iter().map(|line| format!("    | {line}")));
-    lines
-}
-
-/// Returns the only diff that a server of an earlier release has, or why a space has none.
-fn since_start(review: &Review) -> Vec<String> {
-    let mut lines = Vec::new();
-    if let (Some(base), Some(diff)) = (&review.base, &review.diff) {
-        let end = if diff.is_empty() { " none" } else { "" };
-        lines.push(format!(
-            "Changes since {base:.12} (from the space, whose programs can forge them):{end}"
-        ));
-        lines.extend(marked(diff, "    | "));
-    }
-    if let Some(problem) = &review.diff_problem {
-        lines.push(format!("No complete diff: {}", problem.replace('\n', " ")));
-    }
     lines
 }
 

@@ -65,16 +65,8 @@ pub(crate) fn summary(setup: &Setup) -> String {
     Vec::from_iter(states).join(", ")
 }
 
-/// Reads a space. Fails if it has services, and the server is too old for them.
 async fn read_space(client: &Client, name: &str) -> Result<ApiResponse<Space>, Failure> {
-    let space: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([name])).await?;
-    let setup = space.value.setup.as_ref();
-    if setup.is_some_and(|setup| setup.service_states.len() < setup.services.len()) {
-        return Err(Failure::operation(
-            "the server is too old to list or restart services: ask an admin to upgrade it",
-        ));
-    }
-    Ok(space)
+    client.get(&routes::GET_SPACE.at([name])).await
 }
 
 /// Restarts a service, and returns the space. With a `limit`, waits for the outcome.

@@ -52,7 +52,7 @@ fn planned(space: &Space, now: Option<i64>) -> Option<String> {
     Some(format!("{when}, because {}", stop.cause))
 }
 
-/// Returns the work in a space's checkout. An older server does not know it.
+/// Returns the work in a space's checkout. It counts as unknown if the request fails.
 pub(super) async fn work(client: &Client, space: &Space, is_fresh: bool) -> Work {
     if space.repository.is_none() {
         return Work::default();

@@ -45,7 +45,7 @@ pub(super) struct Jumps<'a> {
 impl Jumps<'_> {
     /// Returns an `ssh` that jumps to a space, as for `ProxyJump`.
     ///
-    /// The jump needs no key, because it would not get those of `ssh -i`. An older gateway asks for the usual ones.
+    /// The jump needs no key, because it would not get those of `ssh -i`.
     pub(super) fn command(&self, space: &str) -> Command {
         let mut ssh = Command::new("ssh");
         for option in ssh_config::gateway_options(self.known_hosts, self.gateways) {

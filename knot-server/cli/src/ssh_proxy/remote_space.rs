@@ -17,7 +17,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{failure::Failure, lasting::is_older_server};
+use crate::failure::Failure;
 
 /// The delays between attempts to reach a server.
 pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -26,7 +26,6 @@ pub(super) const QUEUE_CAPACITY: usize = 16;
 /// The most that a slow network adds to the time for which a request blocks all channels.
 const MAX_LATENCY: Duration = Duration::from_secs(2);
 const ENDED: &str = "the connection has ended";
-const OLDER_SERVER: &str = "only a server of an earlier release can be reached: connect again";
 
 /// A request to enter the space.
 pub(super) struct Entering {
@@ -171,7 +170,6 @@ fn open_error(failure: &Failure) -> OpenError {
     match failure.code() {
         "not_running" => OpenError::NotRunning(failure.to_string()),
         "agent_unreachable" => OpenError::NoAgent(failure.to_string()),
-        _ if is_older_server(failure) => OpenError::failed(OLDER_SERVER.to_owned()),
         _ => OpenError::failed(failure.to_string()),
     }
 }

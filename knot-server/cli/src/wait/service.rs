@@ -12,7 +12,7 @@ pub(super) struct Restart {
     restarts: u64,
 }
 
-/// Returns a service of a space. An older server shows none.
+/// Returns a service of a space.
 pub(crate) fn service_of<'a>(space: &'a Space, name: &str) -> Option<&'a Service> {
     space.setup.as_ref()?.service_states.iter().find(|one| one.name == name)
 }

@@ -1,4 +1,4 @@
-//! `knot cp` with SFTP servers that lie, fail or alter names.
+//! `knot cp` with SFTP servers that lie or fail.
 
 mod space;
 
@@ -269,24 +269,4 @@ fn unreadable_entries_are_reported_and_the_copy_continues() {
         assert_eq!(space.remote("stat -c %a up/read-only; cat up/read-only/x"), "555\nnew\n");
     });
     test.join().unwrap();
-}
-
-#[test]
-fn a_server_that_alters_names_gets_none_that_it_would_alter() {
-    let lossy = |bytes: &[u8]| Bytes::from(String::from_utf8_lossy(bytes).into_owned());
-    let Some(space) = Space::start(move |_, mut response| {
-        if let Response::Names { names } = &mut response {
-            names.iter_mut().for_each(|entry| entry.name = lossy(&entry.name));
-        }
-        Some(response)
-    }) else {
-        return;
-    };
-    let tree = r"mkdir tree; cd tree; touch $(printf 'a\350 a\351 b\357\277\275')";
-    space.local(tree);
-    space.remote(tree);
-    for arguments in ["-r tree dev:up", "-r dev:tree down"] {
-        assert_eq!(space.cp(arguments, 1).matches("restart the space").count(), 2, "{arguments}");
-    }
-    assert_eq!(space.remote("ls -A up") + &space.local("ls -A down"), "b\u{fffd}\nb\u{fffd}\n");
 }

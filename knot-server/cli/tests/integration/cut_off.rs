@@ -14,7 +14,7 @@ use knot_test_support::ports::port;
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, runtime::Runtime};
 
-use super::server::{Script, TestServer, no_such_path, problem, space};
+use super::server::{Script, TestServer, problem, space};
 use super::silence::{run_at, serve};
 use super::{TOKEN, run};
 
@@ -37,10 +37,11 @@ fn after_refusal(code: &'static str, home_reachable: bool, line: &str) -> (Strin
 #[test]
 fn only_what_has_not_begun_goes_to_another_server() {
     let (exec, stop) = ("space exec dev -- both", "space stop dev --no-wait");
+    let lost = "space exec --reconnect-timeout 0 dev -- lost";
     for (code, home_reachable, line, request, expected) in [
-        ("agent_unreachable", false, exec, "/dev/exec", 1),
-        ("agent_unreachable", true, exec, "/dev/exec", 0),
-        ("agent_unreachable", false, "space exec dev -- lost", "/dev/exec", 1),
+        ("agent_unreachable", false, exec, "/exec", 1),
+        ("agent_unreachable", true, exec, "/exec", 0),
+        ("agent_unreachable", false, lost, "/exec", 1),
         ("agent_unreachable", false, "space terminals dev", "/terminals", 1),
         ("agent_unreachable", false, stop, "/stop", 0),
         ("storage_failed", false, stop, "/stop", 0),
@@ -77,8 +78,7 @@ fn each_dns_record_of_a_shared_address_is_tried_once() {
             }
         });
         let routes = showing(false)
-            .route("/api/v1/spaces/{name}/lasting/exec", get(no_such_path).route_layer(gate))
-            .route("/api/v1/spaces/{name}/exec", get(super::exec::serve));
+            .route("/api/v1/spaces/{name}/lasting/exec", get(super::exec::serve).route_layer(gate));
         let listener =
             runtime.block_on(TcpListener::bind(SocketAddr::from(([127, 0, 0, n], port)))).unwrap();
         runtime.spawn(async move { axum::serve(listener, routes).await });
@@ -129,8 +129,7 @@ fn behind_balancer(code: &'static str, is_home_up: bool, flags: &[&str]) -> (i32
     let routes = Router::new()
         .route("/readyz", get("ready"))
         .route("/api/v1/spaces/dev", get(show))
-        .route("/api/v1/spaces/{name}/lasting/exec", get(no_such_path))
-        .route("/api/v1/spaces/{name}/exec", get(super::exec::serve));
+        .route("/api/v1/spaces/{name}/lasting/exec", get(super::exec::serve));
     let (address, _server) = serve(routes.layer(gate));
     let mut knot = Command::new(env!("CARGO_BIN_EXE_knot"));
     knot.args(flags).args(["space", "exec", "dev", "--", "both"]).stdin(Stdio::null());

@@ -1,5 +1,6 @@
 //! `knot space exec`: forwards bytes, signals and exit statuses unchanged.
 
+use std::future::pending;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};
 
@@ -7,30 +8,136 @@ use axum::extract::Path;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::{Router, routing::get};
+use knot_lasting::{Budget, MAX_PATIENCE, Reader, Stream, Writer};
+use knot_protocol::agent::{Command, CommandSpec, Exit, FromAgent, Open, ToAgent};
+use knot_protocol::wire::{self, MAX_AGENT_FRAME};
 use knot_test_support::wait::bounded;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use super::lasting::carry;
 use super::server::{Script, TestServer, problem};
 use super::{knot, read, run};
 
-/// The server's side of `exec`: a few commands, which the test names in the first word.
+/// The options that run a command in the space, on a lasting stream, and in its service, on a plain WebSocket.
+const PLACES: [&[&str]; 2] =
+    [&["space", "exec", "dev"], &["space", "exec", "dev", "--service", "db"]];
+
+const MISSING: &str = "no program is called missing: check its name";
+
+/// The server and the agent of a lasting command: a few commands, which the test names in the first word.
 pub(crate) async fn serve(Path(name): Path<String>, upgrade: WebSocketUpgrade) -> Response {
-    match name.as_str() {
-        "stopped" => {
-            problem(StatusCode::CONFLICT, "not_running", "stopped is not running: start it")
+    if name == "stopped" {
+        return problem(StatusCode::CONFLICT, "not_running", "stopped is not running: start it");
+    }
+    upgrade.on_upgrade(|socket| async move {
+        let (stream, reader, writer) = Stream::agent(&Budget::new(16 << 20));
+        let watched = stream.clone();
+        tokio::spawn(async move { watched.watch(MAX_PATIENCE).await });
+        let command = async {
+            let Open::Exec(spec) = stream.opened().await? else { panic!("not a command") };
+            let mut session = Session { reader, writer };
+            let last = run_command(&spec, &mut session).await?;
+            session.send(last).await?;
+            session.writer.finish();
+            // The client closes the link.
+            pending::<Option<()>>().await
+        };
+        tokio::select! {
+            () = carry(socket, stream.clone()) => {}
+            _ = command => {}
         }
-        _ => upgrade.on_upgrade(async |socket| {
-            run_command(socket).await;
-        }),
+    })
+}
+
+/// The agent's end of a command.
+struct Session {
+    reader: Reader,
+    writer: Writer,
+}
+
+impl Session {
+    async fn receive(&mut self) -> Option<ToAgent> {
+        wire::read_frame(&mut self.reader, MAX_AGENT_FRAME).await.ok()?
+    }
+
+    async fn send(&mut self, frame: FromAgent) -> Option<()> {
+        wire::write_frame(&mut self.writer, &frame, MAX_AGENT_FRAME).await.ok()
+    }
+
+    async fn print(&mut self, text: &str) -> Option<()> {
+        self.send(FromAgent::Stdout(text.to_owned().into())).await
     }
 }
 
-async fn run_command(mut socket: WebSocket) -> Option<()> {
+/// Returns the last frame of a command; `None` if its connection is lost.
+async fn run_command(spec: &CommandSpec, session: &mut Session) -> Option<FromAgent> {
+    let Command::Program(words) = &spec.command else { panic!("not a program") };
+    let exit = |code| Some(FromAgent::Exit(Exit::Code(code)));
+    match words[0].as_str() {
+        "cat" => loop {
+            match session.receive().await? {
+                ToAgent::Stdin(data) => session.send(FromAgent::Stdout(data)).await?,
+                other => {
+                    assert_eq!(other, ToAgent::StdinEof);
+                    return exit(0);
+                }
+            }
+        },
+        "both" => {
+            session.print("to output\n").await?;
+            session.send(FromAgent::Stderr("to errors\n".into())).await?;
+            exit(42)
+        }
+        "tty" => {
+            let (size, kind) = (spec.terminal.as_ref()?, &spec.environment["TERM"]);
+            session.print(&format!("{}x{} {kind}\r\n", size.columns, size.rows)).await?;
+            let ToAgent::Stdin(keys) = session.receive().await? else { return None };
+            session.print(&format!("keys {keys:?}\r\n")).await?;
+            let ToAgent::Resize(size) = session.receive().await? else { return None };
+            session.print(&format!("now {}x{}\r\n", size.columns, size.rows)).await?;
+            exit(4)
+        }
+        "killed" => Some(FromAgent::Exit(Exit::Signal(9))),
+        "missing" => Some(FromAgent::Failed(MISSING.to_owned())),
+        "lost" => None,
+        "endless" => loop {
+            session.print(&"y".repeat(8192)).await?;
+        },
+        // Answers the first three signals, and then behaves like a frozen agent.
+        "freezes" => {
+            session.print("ready\n").await?;
+            let mut answers = 0..3;
+            loop {
+                if matches!(session.receive().await?, ToAgent::Signal(_))
+                    && answers.next().is_some()
+                {
+                    session.print("handled\n").await?;
+                }
+            }
+        }
+        "signals" => {
+            session.print("ready\n").await?;
+            loop {
+                if let ToAgent::Signal(number) = session.receive().await? {
+                    return Some(FromAgent::Exit(Exit::Signal(number)));
+                }
+            }
+        }
+        other => panic!("{other}"),
+    }
+}
+
+/// The server's side of a command in a service, with most of the same commands.
+pub(crate) async fn serve_service(upgrade: WebSocketUpgrade) -> Response {
+    upgrade.on_upgrade(async |socket| {
+        run_in_service(socket).await;
+    })
+}
+
+async fn run_in_service(mut socket: WebSocket) -> Option<()> {
     let open = text(socket.recv().await)?;
-    let command = open["command"][0].as_str().unwrap_or("shell").to_owned();
-    match command.as_str() {
+    match open["command"][0].as_str()? {
         "cat" => loop {
             match socket.recv().await?.ok()? {
                 Message::Binary(data) => out(&mut socket, 1, &data).await?,
@@ -45,34 +152,9 @@ async fn run_command(mut socket: WebSocket) -> Option<()> {
             out(&mut socket, 2, b"to errors\n").await?;
             end(&mut socket, json!({ "exit": { "code": 42 } })).await
         }
-        "tty" => {
-            let greeting = format!("{} {}\r\n", open["terminal"], open["environment"]["TERM"]);
-            out(&mut socket, 1, greeting.as_bytes()).await?;
-            let Message::Binary(keys) = socket.recv().await?.ok()? else { return None };
-            out(&mut socket, 1, format!("keys {keys:?}\r\n").as_bytes()).await?;
-            let size = text(socket.recv().await)?;
-            out(&mut socket, 1, format!("now {size}\r\n").as_bytes()).await?;
-            end(&mut socket, json!({ "exit": { "code": 4 } })).await
-        }
         "killed" => end(&mut socket, json!({ "exit": { "signal": 9 } })).await,
-        "missing" => {
-            end(&mut socket, json!({ "failed": "no program is called missing: check its name" }))
-                .await
-        }
+        "missing" => end(&mut socket, json!({ "failed": MISSING })).await,
         "lost" => None,
-        "endless" => loop {
-            out(&mut socket, 1, &[b'y'; 8192]).await?;
-        },
-        // Answers the first three signals, and then behaves like a frozen agent.
-        "freezes" => {
-            out(&mut socket, 1, b"ready\n").await?;
-            let mut answers = 0..3;
-            loop {
-                if text(socket.recv().await)?["signal"].is_number() && answers.next().is_some() {
-                    out(&mut socket, 1, b"handled\n").await?;
-                }
-            }
-        }
         "signals" => {
             out(&mut socket, 1, b"ready\n").await?;
             loop {
@@ -93,7 +175,7 @@ pub(crate) fn text(message: Option<Result<Message, axum::Error>>) -> Option<Valu
     }
 }
 
-pub(crate) async fn out(socket: &mut WebSocket, stream: u8, data: &[u8]) -> Option<()> {
+async fn out(socket: &mut WebSocket, stream: u8, data: &[u8]) -> Option<()> {
     socket.send(Message::Binary([&[stream], data].concat().into())).await.ok()
 }
 
@@ -110,36 +192,52 @@ fn all_bytes_are_forwarded_unchanged() {
     let server = TestServer::start(Script::default());
     let bytes: Vec<u8> =
         (0..3_000_000u32).map(|number| (number.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
-    let mut cat = knot(&server, &["space", "exec", "dev", "--", "cat"]);
-    let mut child =
-        cat.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let (mut input, sent) = (child.stdin.take().unwrap(), bytes.clone());
-    let writer = std::thread::spawn(move || input.write_all(&sent));
-    let output = child.wait_with_output().unwrap();
-    writer.join().unwrap().unwrap();
-    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.stdout == bytes, "{} of {} bytes came back", output.stdout.len(), bytes.len());
+    for place in PLACES {
+        let mut cat = knot(&server, &[place, &["--", "cat"]].concat());
+        let mut child = cat
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let (mut input, sent) = (child.stdin.take().unwrap(), bytes.clone());
+        let writer = std::thread::spawn(move || input.write_all(&sent));
+        let output = bounded(child.id(), || child.wait_with_output()).unwrap();
+        writer.join().unwrap().unwrap();
+        assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.stdout == bytes,
+            "{} of {} bytes came back",
+            output.stdout.len(),
+            bytes.len()
+        );
+    }
 }
 
 #[test]
 fn stdout_and_stderr_are_separate_and_the_status_is_the_commands() {
     let server = TestServer::start(Script::default());
-    let both = run(knot(&server, &["space", "exec", "dev", "--", "both"]));
-    assert_eq!(both, (42, "to output\n".to_owned(), "to errors\n".to_owned()));
-    assert_eq!(run(knot(&server, &["space", "exec", "dev", "--", "killed"])).0, 137);
+    for place in PLACES {
+        let exec = |command| run(knot(&server, &[place, &["--", command]].concat()));
+        assert_eq!(exec("both"), (42, "to output\n".to_owned(), "to errors\n".to_owned()));
+        assert_eq!(exec("killed").0, 137);
+    }
 }
 
 #[test]
 fn commands_that_cannot_run_exit_with_125() {
     let server = TestServer::start(Script::default());
-    for (space, command, expected) in [
-        ("dev", "missing", "knot: no program is called missing: check its name\n"),
-        ("stopped", "cat", "knot: connections do not start the space stopped: start it\n"),
+    for (line, expected) in [
+        ("dev -- missing", MISSING),
+        ("dev --service db -- missing", MISSING),
+        ("stopped -- cat", "connections do not start the space stopped: start it"),
     ] {
-        let (status, _, errors) = run(knot(&server, &["space", "exec", space, "--", command]));
-        assert_eq!((status, errors.as_str()), (125, expected));
+        let words = Vec::from_iter(["space", "exec"].into_iter().chain(line.split(' ')));
+        let (status, _, errors) = run(knot(&server, &words));
+        assert_eq!((status, errors), (125, format!("knot: {expected}\n")));
     }
-    let (status, _, errors) = run(knot(&server, &["space", "exec", "dev", "--", "lost"]));
+    let lost = ["space", "exec", "--reconnect-timeout", "0", "dev", "--", "lost"];
+    let (status, _, errors) = run(knot(&server, &lost));
     assert_eq!(status, 125);
     assert!(
         errors.contains("was lost") && errors.contains("may still be running in dev"),
@@ -149,9 +247,7 @@ fn commands_that_cannot_run_exit_with_125() {
 
 #[test]
 fn a_lost_command_in_a_service_names_the_service_and_says_that_it_cannot_resume() {
-    let in_service = async |upgrade: WebSocketUpgrade| serve(Path("dev".to_owned()), upgrade).await;
-    let routes = Router::new().route("/api/v1/spaces/dev/services/db/exec", get(in_service));
-    let server = TestServer::with_routes(Script::default(), routes);
+    let server = TestServer::start(Script::default());
     let arguments = ["space", "exec", "dev", "--service", "db", "--", "lost"];
     let (status, _, errors) = run(knot(&server, &arguments));
     assert_eq!(status, 125);
@@ -161,13 +257,15 @@ fn a_lost_command_in_a_service_names_the_service_and_says_that_it_cannot_resume(
 #[test]
 fn signals_are_forwarded_to_the_command() {
     let server = TestServer::start(Script::default());
-    for (signal, status) in [(Signal::INT, 130), (Signal::TERM, 143)] {
-        let mut command = knot(&server, &["space", "exec", "dev", "--", "signals"]);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut ready = [0; 6];
-        child.stdout.as_mut().unwrap().read_exact(&mut ready).unwrap();
-        kill_process(pid(&child), signal).unwrap();
-        assert_eq!(child.wait().unwrap().code(), Some(status));
+    for place in PLACES {
+        for (signal, status) in [(Signal::INT, 130), (Signal::TERM, 143)] {
+            let mut command = knot(&server, &[place, &["--", "signals"]].concat());
+            let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            let mut ready = [0; 6];
+            child.stdout.as_mut().unwrap().read_exact(&mut ready).unwrap();
+            kill_process(pid(&child), signal).unwrap();
+            assert_eq!(child.wait().unwrap().code(), Some(status));
+        }
     }
 }
 

@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use super::exec::pid;
-use super::server::{Script, TestServer, no_such_path, problem};
+use super::server::{Script, TestServer, problem};
 use super::{knot, read};
 
 /// This input breaks a link, unless it is [`Step::Carry`].
@@ -39,7 +39,6 @@ enum Step {
     BreakWith(&'static str),
     Refuse(&'static str),
     Problem(StatusCode, &'static str),
-    Older,
 }
 
 /// `knot space exec` with a command that prints `ready` and its first input, and exits with 3.
@@ -77,14 +76,13 @@ impl Scene {
             async move {
                 match step {
                     Step::Problem(status, code) => problem(status, code, code),
-                    Step::Older => no_such_path().await,
                     _ => upgrade.on_upgrade(move |socket| async move {
                         serve(socket, stream, step).await;
                     }),
                 }
             }
         };
-        let routes = Router::new().route("/api/v1/spaces/{name}/lasting/exec", get(respond));
+        let routes = Router::new().route("/api/v1/spaces/dev/lasting/exec", get(respond));
         let server = TestServer::with_routes(Script::default(), routes);
         let mut exec = knot(&server, &["space", "exec"]);
         exec.args(options).args(["dev", "--", "once"]);
@@ -105,6 +103,11 @@ impl Scene {
         assert!(self.steps.lock().is_empty(), "{result:?}");
         result
     }
+}
+
+/// Makes a WebSocket the link of a stream, until either ends.
+pub(crate) async fn carry(socket: WebSocket, stream: Stream) {
+    serve(socket, stream, Step::Carry).await;
 }
 
 /// Plays one step on a WebSocket.
@@ -153,7 +156,6 @@ fn a_command_continues_after_failures_that_may_pass() {
         Step::Problem(StatusCode::INTERNAL_SERVER_ERROR, "internal"),
         Step::Problem(StatusCode::UNAUTHORIZED, "unauthenticated"),
         Step::Refuse("the connection has continued through another server"),
-        Step::Older,
     ] {
         let result = Scene::start(&[Step::Break, failure, Step::Carry], &[]).finish();
         assert_eq!(result, (3, "the input".to_owned(), String::new()));

@@ -266,15 +266,6 @@ fn the_newest_causality_token_is_sent_with_the_next_command() {
 }
 
 #[test]
-fn a_server_that_knows_no_holders_rejects_only_one_command() {
-    let server = TestServer::start(Script::default());
-    run(knot(&server, &["whoami"]));
-    assert_eq!(run(knot(&server, &["space", "show", "behind"])).0, 1);
-    run(knot(&server, &["whoami"]));
-    assert_eq!(server.causality_tokens().last().unwrap(), &None);
-}
-
-#[test]
 fn a_start_returns_once_the_space_is_running() {
     let server = TestServer::start(Script::states(&[
         space("stopped", "stopped", "1.2"),
@@ -304,13 +295,11 @@ fn a_start_prints_the_current_step() {
 }
 
 #[test]
-fn a_server_that_ignores_the_repository_is_noticed() {
+fn an_address_with_a_password_is_not_sent() {
     let server = TestServer::start(Script::default());
-    let create = |url| run(knot(&server, &["space", "create", "--repo", url]));
-    let (status, _, errors) = create("https://anna:s3cret@git.example/app");
+    let create = ["space", "create", "--repo", "https://anna:s3cret@git.example/app"];
+    let (status, _, errors) = run(knot(&server, &create));
     assert!(status == 2 && !errors.contains("s3cret") && server.requests().is_empty(), "{errors}");
-    let (status, _, errors) = create("https://git.example/app");
-    assert!(status == 1 && errors.contains("too old for repositories"), "{errors}");
 }
 
 #[test]

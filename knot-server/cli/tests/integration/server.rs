@@ -139,8 +139,9 @@ fn routes(state: SharedState) -> Router {
         .route("/spaces/{name}/{action}", post(act))
         .route("/spaces/{name}/ports", get(async || Json(ports())))
         .route("/spaces/{name}/logs", get(super::logs::serve))
-        .route("/spaces/{name}/exec", get(super::exec::serve))
-        .route("/spaces/{name}/lasting/{kind}", get(no_such_path))
+        .route("/spaces/{name}/lasting/exec", get(super::exec::serve))
+        .route("/spaces/{name}/services/db/exec", get(super::exec::serve_service))
+        .route("/spaces/{name}/lasting/files", get(refuse_confined_token))
         .route("/spaces/{name}/terminals", get(async || Json(super::terminal::list())))
         .route(
             "/spaces/{name}/terminals/{id}",
@@ -164,9 +165,9 @@ pub(crate) fn problem(status: StatusCode, code: &str, detail: &str) -> Response 
     (status, [(header::CONTENT_TYPE, "application/problem+json")], body.to_string()).into_response()
 }
 
-/// Responds as a release without this route does.
-pub(crate) async fn no_such_path() -> Response {
-    problem(StatusCode::NOT_FOUND, "not_found", "no such path: see /api/v1/openapi.json")
+/// Responds as to a confined token, which has only the plain route for files.
+async fn refuse_confined_token() -> Response {
+    problem(StatusCode::FORBIDDEN, "forbidden", "a confined token may not use this route")
 }
 
 async fn authenticate(
@@ -191,11 +192,9 @@ async fn authenticate(
     };
     let mut response = next.run(request).await;
     response.headers_mut().insert("date", "Sun, 22 Nov 2026 14:42:05 GMT".parse().unwrap());
-    if !path.ends_with("/behind") {
-        response
-            .headers_mut()
-            .insert("knot-causality-token", format!("seen-{number}").parse().unwrap());
-    }
+    response
+        .headers_mut()
+        .insert("knot-causality-token", format!("seen-{number}").parse().unwrap());
     response
 }
 
@@ -325,9 +324,6 @@ async fn show(State(state): State<SharedState>, Path(name): Path<String>) -> Res
         }
         "broken" => {
             problem(StatusCode::INTERNAL_SERVER_ERROR, "store", "the database is full: make room")
-        }
-        "behind" => {
-            problem(StatusCode::SERVICE_UNAVAILABLE, "behind", "this server is behind: try again")
         }
         "page" => (not_found, Html("<h1>Not here</h1>")).into_response(),
         "gateway" => (StatusCode::BAD_GATEWAY, Html("<h1>Bad gateway</h1>")).into_response(),

@@ -211,12 +211,12 @@ fn enter_tilde_and_dot_detach_from_a_terminal() {
 fn exec_it_runs_a_command_on_this_terminal() {
     let command = ["space", "exec", "-it", "dev", "--", "tty"];
     let mut user = TerminalUser::run(Script::default(), &command);
-    user.sees("{\"columns\":100,\"rows\":30} \"xterm-256color\"");
+    user.sees("100x30 xterm-256color");
     user.types("\u{3}");
     user.sees("keys b\"\\x03\"");
     resize(&user.line, 120, 40);
     kill_process(pid(&user.child), Signal::WINCH).unwrap();
-    user.sees("now {\"resize\":{\"columns\":120,\"rows\":40}}");
+    user.sees("now 120x40");
     assert_eq!(user.child.wait().unwrap().code(), Some(4));
     user.assert_terminal_is_restored();
     let server = TestServer::start(Script::default());

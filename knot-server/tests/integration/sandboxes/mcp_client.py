@@ -85,7 +85,7 @@ async def work(client: Any, repository: str) -> None:
     assert (page["status"], page["body"]) == (200, "43\n"), page
     ended = await call(client, "read_command", space="other", terminal=server["terminal"], timeout=1)
     assert ended["running"] and "/answer" in ended["output"], ended
-    ended = await call(client, "read_command", space="other", terminal=server["terminal"], stop=True)
+    ended = await call(client, "stop_command", space="other", terminal=server["terminal"])
     assert not ended["running"], ended
 
     assert (await run(client, app, "id -u"))["stdout"] == "0\n"

@@ -33,10 +33,10 @@ fn knot_ssh_needs_no_set_up_and_exits_like_the_command() {
     assert_eq!((second.status.code(), second.stderr.as_slice()), (Some(7), [].as_slice()));
     assert_eq!(keys().len(), 0);
 
-    // An older server needs a key.
-    let older = without_ssh_route(cluster.url(2));
+    // Behind a web proxy that blocks the WebSocket, ssh needs a key.
+    let blocked = without_ssh_route(cluster.url(2));
     let by_key =
-        |line: &str| knot(&["--url", &older, "--no-failover", "space", "ssh", "dev", line]);
+        |line: &str| knot(&["--url", &blocked, "--no-failover", "space", "ssh", "dev", line]);
     for is_first in [true, false] {
         let output = by_key("echo in");
         assert_eq!(stdout(&output, "a key"), "in\n");
@@ -57,7 +57,7 @@ fn knot_ssh_needs_no_set_up_and_exits_like_the_command() {
 
     // On both ways, an open connection ends with its token. So does the key.
     let token = cluster.json(2, &["token", "create", "laptop", "--scope", "all"]);
-    let sessions = [cluster.url(2), older.as_str()].map(|url| {
+    let sessions = [cluster.url(2), blocked.as_str()].map(|url| {
         let mut with_token = cluster.client(2);
         with_token.env("HOME", &home).env("KNOT_TOKEN", token["secret"].as_str().unwrap());
         with_token.env("KNOT_URL", url).env("KNOT_NO_FAILOVER", "1").env_remove("SSH_AUTH_SOCK");
@@ -74,7 +74,7 @@ fn knot_ssh_needs_no_set_up_and_exits_like_the_command() {
     assert!(own_keys.exists() && knot(&["logout"]).status.success() && !own_keys.exists());
 }
 
-/// Returns the URL of a proxy behind which a server lacks the route for `knot ssh-proxy`, as an older one does.
+/// Returns the URL of a web proxy that blocks the route for `knot ssh-proxy`.
 fn without_ssh_route(url: &str) -> String {
     let server = url.trim_start_matches("http://").trim_end_matches('/').to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
