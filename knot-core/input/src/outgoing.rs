@@ -2,6 +2,8 @@
 
 use std::{fmt, net::IpAddr};
 
+use ipnet::IpNet;
+
 use crate::{
     Invalid,
     address::{self, HostPort},
@@ -25,8 +27,8 @@ enum Hosts {
     Name(String),
     /// All names below a domain, but not the domain itself.
     Below(String),
-    /// The addresses that begin with this number of bits of the first one.
-    Network(IpAddr, u32),
+    /// A network, or a single address.
+    Network(IpNet),
 }
 
 impl Entry {
@@ -54,7 +56,7 @@ impl Entry {
         let port = address::split(plain).and_then(|(_, port)| port).or(usual_port);
         let host = destination(plain, 1).ok_or_else(|| invalid(EXPECTED))?.host;
         let hosts = match (host.parse::<IpAddr>(), domain) {
-            (Ok(ip), None) => Hosts::Network(ip, width(ip)),
+            (Ok(ip), None) => Hosts::Network(ip.into()),
             (Ok(_), Some(_)) => return Err(invalid(EXPECTED)),
             (Err(_), None) => Hosts::Name(host),
             (Err(_), Some(_)) => Hosts::Below(host),
@@ -74,9 +76,9 @@ impl Entry {
             Hosts::Below(domain) => {
                 to.host.strip_suffix(domain.as_str()).is_some_and(|rest| rest.ends_with('.'))
             }
-            Hosts::Network(first, bits) => to.host.parse().is_ok_and(|ip: IpAddr| {
-                ip.is_ipv4() == first.is_ipv4() && prefix(ip, *bits) == *first
-            }),
+            Hosts::Network(network) => {
+                to.host.parse().is_ok_and(|ip: IpAddr| network.contains(&ip))
+            }
         };
         has_host && self.port.is_none_or(|port| port == to.port)
     }
@@ -87,9 +89,11 @@ impl fmt::Display for Entry {
         match &self.hosts {
             Hosts::Name(name) => f.write_str(name)?,
             Hosts::Below(domain) => write!(f, "*.{domain}")?,
-            Hosts::Network(first, bits) if *bits < width(*first) => write!(f, "{first}/{bits}")?,
-            Hosts::Network(IpAddr::V4(ip), _) => write!(f, "{ip}")?,
-            Hosts::Network(IpAddr::V6(ip), _) => write!(f, "[{ip}]")?,
+            Hosts::Network(network) if network.prefix_len() < network.max_prefix_len() => {
+                write!(f, "{network}")?;
+            }
+            Hosts::Network(IpNet::V4(one)) => write!(f, "{}", one.addr())?,
+            Hosts::Network(IpNet::V6(one)) => write!(f, "[{}]", one.addr())?,
         }
         self.port.map_or(Ok(()), |port| write!(f, ":{port}"))
     }
@@ -110,28 +114,13 @@ pub fn destination(text: &str, default_port: u16) -> Option<HostPort> {
 /// Reads what follows the slash of a network: the length of its prefix, and perhaps a port.
 fn network(first: IpAddr, rest: &str) -> Result<Entry, String> {
     let (bits, port) = rest.split_once(':').map_or((rest, None), |(bits, port)| (bits, Some(port)));
-    let bits = bits.parse().ok().filter(|bits| *bits <= width(first)).ok_or(EXPECTED)?;
+    let network =
+        bits.parse().ok().and_then(|bits| IpNet::new(first, bits).ok()).ok_or(EXPECTED)?;
     let port = port.map(|port| port.parse().ok().filter(|port| *port > 0).ok_or(EXPECTED));
-    if prefix(first, bits) != first {
-        return Err(format!("write {first} for one host, or {}/{bits}", prefix(first, bits)));
+    if network.network() != first {
+        return Err(format!("write {first} for one host, or {}", network.trunc()));
     }
-    Ok(Entry { hosts: Hosts::Network(first, bits), port: port.transpose()? })
-}
-
-fn width(ip: IpAddr) -> u32 {
-    if ip.is_ipv4() { 32 } else { 128 }
-}
-
-/// Returns an address with only its first bits.
-fn prefix(ip: IpAddr, bits: u32) -> IpAddr {
-    match ip {
-        IpAddr::V4(ip) => {
-            IpAddr::V4((ip.to_bits() & !u32::MAX.checked_shr(bits).unwrap_or(0)).into())
-        }
-        IpAddr::V6(ip) => {
-            IpAddr::V6((ip.to_bits() & !u128::MAX.checked_shr(bits).unwrap_or(0)).into())
-        }
-    }
+    Ok(Entry { hosts: Hosts::Network(network), port: port.transpose()? })
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use std::{fmt, net::IpAddr};
 
+use ipnet::IpNet;
+
 use super::entries;
 use crate::{Invalid, address, keyword};
 
@@ -16,8 +18,7 @@ enum Entry {
     /// A name, and all names below it.
     Domain(String),
     Address(IpAddr),
-    /// An address, and the length of its prefix in bits.
-    Network(IpAddr, u32),
+    Network(IpNet),
 }
 
 impl NoProxy {
@@ -47,9 +48,7 @@ impl NoProxy {
             Entry::All => true,
             Entry::Domain(domain) => is_below(domain),
             Entry::Address(address) => ip == Some(*address),
-            Entry::Network(network, bits) => {
-                ip.and_then(|ip| shared_bits(ip, *network)) >= Some(*bits)
-            }
+            Entry::Network(network) => ip.is_some_and(|ip| network.contains(&ip)),
         };
         is_below("localhost") || ip.is_some_and(|ip| ip.is_loopback()) || self.0.iter().any(matches)
     }
@@ -63,21 +62,10 @@ impl Entry {
         } else if let Some(address) = ip(text) {
             return Some(Self::Address(address.to_canonical()));
         } else if let Some((network, bits)) = text.split_once('/') {
-            let (network, bits) = (ip(network)?, bits.parse::<u32>().ok()?);
-            return (bits <= shared_bits(network, network)?)
-                .then_some(Self::Network(network, bits));
+            return IpNet::new(ip(network)?, bits.parse().ok()?).ok().map(Self::Network);
         }
         let name = address::normal_domain(text);
         (!name.contains(':') && address::dialable(&name, 1).is_some()).then_some(Self::Domain(name))
-    }
-}
-
-/// Returns the length of the common prefix of two addresses of one family.
-fn shared_bits(a: IpAddr, b: IpAddr) -> Option<u32> {
-    match (a, b) {
-        (IpAddr::V4(a), IpAddr::V4(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),
-        (IpAddr::V6(a), IpAddr::V6(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),
-        _ => None,
     }
 }
 
@@ -87,7 +75,7 @@ impl fmt::Display for NoProxy {
             Entry::All => "*".to_owned(),
             Entry::Domain(name) => name.clone(),
             Entry::Address(address) => address.to_string(),
-            Entry::Network(network, bits) => format!("{network}/{bits}"),
+            Entry::Network(network) => network.to_string(),
         });
         f.write_str(&entries.collect::<Vec<_>>().join(","))
     }
