@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use percent_encoding::percent_decode_str;
+
 use super::{hosts, http_user};
 use crate::{address, lookalike};
 
@@ -221,7 +223,7 @@ fn is_plain(c: char) -> bool {
     c.is_ascii_alphanumeric() || "-._~+@=,:".contains(c)
 }
 
-/// Writes each character of [`ENCODED`] as `%XX`.
+/// Writes each character of [`ENCODED`] as `%XX`. Unlike a URL, a path keeps letters beyond ASCII.
 fn encode(path: &str) -> String {
     let encoded = |c: char| match ENCODED.contains(c) {
         true => format!("%{:02X}", u32::from(c)),
@@ -230,14 +232,9 @@ fn encode(path: &str) -> String {
     path.chars().map(encoded).collect()
 }
 
-/// Decodes each `%XX`.
+/// Decodes each `%XX`. Returns `None` for any other `%`, and if the result is not UTF-8.
 pub(super) fn decode(segment: &str) -> Option<String> {
-    let mut parts = segment.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2).filter(|_| !part.starts_with('+'))?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
+    let decoded = percent_decode_str(segment).decode_utf8().ok()?;
+    // Each escape becomes two bytes shorter, whereas a stray `%` stays.
+    (decoded.len() + 2 * segment.matches('%').count() == segment.len()).then(|| decoded.into())
 }
