@@ -343,29 +343,21 @@ impl FromStr for ChangeHash {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        let error = || ParseError::new(text, "a change hash, 64 hexadecimal digits");
-        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(error());
-        }
-        let mut hash = [0; 32];
-        for (at, byte) in hash.iter_mut().enumerate() {
-            let digits = text.get(2 * at..2 * at + 2).ok_or_else(error)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| error())?;
-        }
+        let hash = hex::FromHex::from_hex(text)
+            .map_err(|_| ParseError::new(text, "a change hash, 64 hexadecimal digits"))?;
         Ok(Self(hash))
     }
 }
 
 impl fmt::Display for ChangeHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut halves = self.0.as_chunks().0.iter().copied().map(u128::from_be_bytes);
-        halves.try_for_each(|half| write!(f, "{half:032x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
 impl fmt::Debug for ChangeHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().take(4).try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0.split_at(4).0))
     }
 }
 

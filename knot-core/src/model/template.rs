@@ -384,7 +384,7 @@ impl Template {
                 hash.put(name, &limit.to_string());
             }
         }
-        hash.0.finalize().iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(hash.0.finalize().split_at(8).0)
     }
 }
 

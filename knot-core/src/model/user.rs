@@ -244,8 +244,7 @@ impl Basis {
 
 impl fmt::Display for Basis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-", self.count)?;
-        self.hash.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}-{}", self.count, hex::encode(self.hash))
     }
 }
 
@@ -253,15 +252,8 @@ impl FromStr for Basis {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (count, hex) = text.split_once('-').ok_or(())?;
-        let mut hash = [0; 12];
-        if hex.len() != 2 * hash.len() {
-            return Err(());
-        }
-        for (at, byte) in hash.iter_mut().enumerate() {
-            let digits = hex.get(2 * at..2 * at + 2).ok_or(())?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| ())?;
-        }
+        let (count, digits) = text.split_once('-').ok_or(())?;
+        let hash = hex::FromHex::from_hex(digits).map_err(|_| ())?;
         Ok(Self { count: count.parse().map_err(|_| ())?, hash })
     }
 }

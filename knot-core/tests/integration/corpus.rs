@@ -35,9 +35,8 @@ fn a_changed_declaration_has_a_new_version() {
 #[test]
 fn old_frames_decode_and_messages_keep_their_bytes() {
     for line in read("frames.txt").lines() {
-        let (name, hex) = line.split_once(' ').unwrap();
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+        let (name, digits) = line.split_once(' ').unwrap();
+        let bytes = hex::decode(digits).unwrap();
         macro_rules! decode {
             ($($type:ident),+) => {
                 match name {

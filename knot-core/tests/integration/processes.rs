@@ -148,7 +148,7 @@ fn digest(replica: &Replica) -> String {
         digest.update(format!("{:?} {:?} {:?}", thing.id(), thing.heads(), *thing));
         thing.conflicts().for_each(|conflict| digest.update(format!("{conflict:?}")));
     }
-    digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest.finalize())
 }
 
 /// Prints a line that ends with a full stop, so that the test can ignore lines that a kill has cut

@@ -290,7 +290,7 @@ pub fn line(text: &str, max_len: usize) -> String {
 /// Returns a short hash of a file's content.
 pub fn digest(content: &[u8]) -> String {
     use sha2::{Digest as _, Sha256};
-    Sha256::digest(content).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(content).split_at(8).0)
 }
 
 /// Splits the output of a step into lines for a log. Of a progress bar, it keeps the last state.

@@ -24,7 +24,7 @@ impl KeyFingerprint {
 
 impl fmt::Display for KeyFingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -52,15 +52,8 @@ impl FromStr for KeyFingerprint {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        let error = || ParseError::new(text, "a key fingerprint, 64 hexadecimal digits");
-        if text.len() != 64 || !text.is_ascii() {
-            return Err(error());
-        }
-        let mut key = [0; 32];
-        for (index, byte) in key.iter_mut().enumerate() {
-            let digits = text.get(2 * index..2 * index + 2).ok_or_else(error)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| error())?;
-        }
+        let key = hex::FromHex::from_hex(text)
+            .map_err(|_| ParseError::new(text, "a key fingerprint, 64 hexadecimal digits"))?;
         Ok(Self(key))
     }
 }

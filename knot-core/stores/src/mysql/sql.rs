@@ -142,14 +142,7 @@ fn name(table: Table) -> &'static str {
 
 /// Returns a hexadecimal literal.
 pub(super) fn hex(bytes: impl AsRef<[u8]>) -> String {
-    let digit = |value: u8| char::from(if value < 10 { b'0' + value } else { b'a' + value - 10 });
-    let mut literal = String::with_capacity(2 * bytes.as_ref().len() + 3);
-    literal.push_str("x'");
-    for byte in bytes.as_ref() {
-        literal.push(digit(byte >> 4));
-        literal.push(digit(byte & 0xf));
-    }
-    literal + "'"
+    format!("x'{}'", hex::encode(bytes))
 }
 
 fn too_large(needed: usize, max_packet: usize) -> Failure {
