@@ -1,10 +1,10 @@
-//! Certificates and private keys for TLS, from PEM in any encoding and layout, or from DER.
+//! Certificates and private keys for TLS, from PEM or DER.
 //!
 //! The result is always plain PEM, which every library reads. No error quotes the file.
 
-use std::{env, fs::File, iter, path::Path};
+use std::{env, fs::File, path::Path};
 
-use base64::{Engine as _, prelude::BASE64_STANDARD};
+use pem::{EncodeConfig, LineEnding, Pem, PemError};
 
 use crate::{Invalid, lookalike, text};
 
@@ -20,21 +20,6 @@ const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
 const OBJECT_ID: u8 = 0x06;
 const SEQUENCE: u8 = 0x30;
-
-/// One object in a file.
-struct Block {
-    label: String,
-    der: Vec<u8>,
-}
-
-impl Block {
-    fn pem(&self) -> String {
-        let Self { label, der } = self;
-        let lines: String =
-            der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
-        format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
-    }
-}
 
 /// Reads the certificates of a file, in their order.
 ///
@@ -53,14 +38,35 @@ pub fn read_private_key(path: &Path) -> Result<String, Invalid> {
     read(path, private_key)
 }
 
-/// Returns the certificates in the file that `SSL_CERT_FILE` names, if TLS libraries would miss
-/// some: they read only PEM in UTF-8, with each marker at the beginning of a line.
-pub fn overlooked_authorities() -> Option<String> {
-    let bytes = text::read_bytes(File::open(env::var_os("SSL_CERT_FILE")?).ok()?).ok()?;
-    let all = certificates(&bytes).ok()?;
-    let count =
-        |pem: &str| pem.lines().filter(|line| *line == "-----BEGIN CERTIFICATE-----").count();
-    (count(&String::from_utf8_lossy(&bytes)) < count(&all)).then_some(all)
+/// Checks that TLS libraries will find every certificate in the file that `SSL_CERT_FILE` names. Each
+/// of them reads that file by itself, and skips in silence what is not plain PEM.
+///
+/// # Errors
+/// They would skip a certificate.
+pub fn check_ssl_cert_file() -> Result<(), Invalid> {
+    let read = |path| text::read_bytes(File::open(path).ok()?).ok();
+    let bytes = env::var_os("SSL_CERT_FILE").and_then(read).unwrap_or_default();
+    let count = |pem: &str| {
+        pem.lines().filter(|line| line.trim_end() == "-----BEGIN CERTIFICATE-----").count()
+    };
+    let is_blank = bytes.trim_ascii().is_empty();
+    let expected = certificates(&bytes).map_or(usize::from(!is_blank), |all| count(&all));
+    if count(&String::from_utf8_lossy(&bytes)) < expected {
+        let why = "cannot use the file in SSL_CERT_FILE: it is not plain PEM, so certificates would \
+                   be skipped; save it as UTF-8 without a BOM, with -----BEGIN CERTIFICATE----- on \
+                   lines of its own";
+        return Err(Invalid(why.to_owned()));
+    }
+    Ok(())
+}
+
+/// Returns a certificate in DER as plain PEM.
+pub fn encode_certificate(der: &[u8]) -> String {
+    encode(&Pem::new(CERTIFICATE, der))
+}
+
+fn encode(block: &Pem) -> String {
+    pem::encode_config(block, EncodeConfig::new().set_line_ending(LineEnding::LF))
 }
 
 fn read(path: &Path, parse: fn(&[u8]) -> Result<String, Invalid>) -> Result<String, Invalid> {
@@ -75,12 +81,12 @@ fn read(path: &Path, parse: fn(&[u8]) -> Result<String, Invalid>) -> Result<Stri
 /// There is none, or the file is damaged.
 pub fn certificates(bytes: &[u8]) -> Result<String, Invalid> {
     let blocks = blocks(bytes)?;
-    let all = blocks.iter().filter(|block| block.label == CERTIFICATE);
-    let pem: String = all.map(Block::pem).collect();
+    let all = blocks.iter().filter(|block| block.tag() == CERTIFICATE);
+    let pem: String = all.map(encode).collect();
     if !pem.is_empty() {
         return Ok(pem);
     }
-    let why = match blocks.last().map(|block| block.label.as_str()) {
+    let why = match blocks.last().map(Pem::tag) {
         Some("PKCS7") => "it is PKCS #7: convert it with `openssl pkcs7 -print_certs -in FILE`",
         Some(ARCHIVE) => "it is PKCS #12: convert it with `openssl pkcs12 -nokeys -in FILE`",
         Some(label) if label.ends_with("REQUEST") => {
@@ -100,10 +106,10 @@ pub fn certificates(bytes: &[u8]) -> Result<String, Invalid> {
 /// There is none that works without a passphrase, or the file is damaged.
 pub fn private_key(bytes: &[u8]) -> Result<String, Invalid> {
     let blocks = blocks(bytes)?;
-    if let Some(key) = blocks.iter().find(|block| KEYS.contains(&block.label.as_str())) {
-        return Ok(key.pem());
+    if let Some(key) = blocks.iter().find(|block| KEYS.contains(&block.tag())) {
+        return Ok(encode(key));
     }
-    let has = |label: &str| blocks.iter().any(|block| block.label == label);
+    let has = |label: &str| blocks.iter().any(|block| block.tag() == label);
     let why = if has(ENCRYPTED) {
         "the key has a passphrase: remove the passphrase with `openssl pkey -in FILE -out NEW`"
     } else if has(ARCHIVE) {
@@ -118,90 +124,37 @@ pub fn private_key(bytes: &[u8]) -> Result<String, Invalid> {
     Err(Invalid(why.to_owned()))
 }
 
-/// Returns the end of the validity of a certificate in DER, as RFC 3339 in UTC.
-pub fn expiry(certificate: &[u8]) -> Option<String> {
-    time(split_der(validity(certificate)?)?.2)
-}
-
-/// Like [`expiry`], for the beginning of the validity.
-pub fn beginning(certificate: &[u8]) -> Option<String> {
-    time(validity(certificate)?)
-}
-
-/// Returns the two times of a certificate, in DER.
-fn validity(certificate: &[u8]) -> Option<&[u8]> {
-    let (_, content, _) = split_der(certificate)?;
-    let (_, mut fields, _) = split_der(content)?;
-    let sequences = iter::from_fn(|| {
-        let (tag, content, rest) = split_der(fields)?;
-        fields = rest;
-        Some((tag, content))
-    });
-    // The algorithm and the issuer come before the validity.
-    sequences.filter(|(tag, _)| *tag == SEQUENCE).nth(2).map(|(_, validity)| validity)
-}
-
-/// Returns the time with which some DER begins, as RFC 3339.
-fn time(der: &[u8]) -> Option<String> {
-    let text = str::from_utf8(split_der(der)?.1).ok()?;
-    let time = match text.len() {
-        13 if text < "50" => format!("20{text}"),
-        13 => format!("19{text}"),
-        _ => text.to_owned(),
-    };
-    let (year, two) = (time.get(..4)?, |at: usize| time.get(at..at + 2));
-    Some(format!("{year}-{}-{}T{}:{}:{}Z", two(4)?, two(6)?, two(8)?, two(10)?, two(12)?))
-}
-
-fn blocks(bytes: &[u8]) -> Result<Vec<Block>, Invalid> {
+fn blocks(bytes: &[u8]) -> Result<Vec<Pem>, Invalid> {
     if let Some(block) = from_der(bytes) {
         return Ok(vec![block]);
     }
-    // The text between blocks may have any encoding.
-    let lossy = |_| text::normalise(&String::from_utf8_lossy(bytes));
-    let text = text::decode(bytes).unwrap_or_else(lossy);
-    // Kubernetes shows the complete file in base64 once more.
-    match from_base64(&text) {
-        Some(inner) => match from_der(&inner) {
-            Some(block) => Ok(vec![block]),
-            None => from_pem(&String::from_utf8_lossy(&inner)),
-        },
-        None => from_pem(&text),
-    }
+    from_pem(&text::decode(bytes).map_err(|error| Invalid(error.to_string()))?)
 }
 
-/// Decodes base64 with any white space, and with line breaks that are written as in JSON.
-fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let text = text.replace("\\n", "").replace("\\r", "");
-    BASE64_STANDARD.decode(text.split_whitespace().collect::<String>()).ok()
-}
-
-fn from_pem(text: &str) -> Result<Vec<Block>, Invalid> {
-    const BEGIN: &str = "-----BEGIN";
+/// Parses each block by itself, so that an error has its line, and none is skipped.
+fn from_pem(text: &str) -> Result<Vec<Pem>, Invalid> {
+    const BEGIN: &str = "-----BEGIN ";
     let mut blocks = Vec::new();
     for (start, _) in text.match_indices(BEGIN) {
         let invalid = |why: &str| Invalid(format!("line {}: {why}", text::line_at(text, start).0));
-        let rest = text.get(start + BEGIN.len()..).unwrap_or_default();
-        let parts = rest.split_once("-----").and_then(|(label, rest)| {
-            let (body, end) = rest.split_once("-----")?;
-            end.starts_with("END").then_some((label, body))
-        });
-        let (label, body) = parts.ok_or_else(|| invalid("the block has no line -----END"))?;
-        let label = label.split_whitespace().collect::<Vec<_>>().join(" ");
-        if body.contains("DEK-Info:") {
-            blocks.push(Block { label: ENCRYPTED.to_owned(), der: Vec::new() });
-            continue;
-        }
-        let damaged = || invalid(&lookalike::explain("the block is damaged: copy it again", body));
-        let der = from_base64(body).ok_or_else(damaged)?;
-        blocks.push(match label.as_str() {
+        let rest = text.get(start..).unwrap_or_default();
+        let damaged = || {
+            let (own, _) = rest.split_once("-----END").unwrap_or_default();
+            invalid(&lookalike::explain("the block is damaged: copy it again", own))
+        };
+        let block = pem::parse(rest).map_err(|error| match error {
+            PemError::MalformedFraming => invalid("the block has no line -----END"),
+            _ => damaged(),
+        })?;
+        let der = block.contents();
+        blocks.push(match block.tag() {
+            _ if block.headers().get("DEK-Info").is_some() => Pem::new(ENCRYPTED, der),
             CERTIFICATE | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
                 // OpenSSL's settings for trust follow the certificate.
-                let (.., rest) = split_der(&der).ok_or_else(damaged)?;
-                let der = der.get(..der.len() - rest.len()).unwrap_or_default().to_vec();
-                Block { label: CERTIFICATE.to_owned(), der }
+                let (.., trust) = split_der(der).ok_or_else(damaged)?;
+                Pem::new(CERTIFICATE, der.strip_suffix(trust).unwrap_or(der))
             }
-            _ => Block { label, der },
+            label => Pem::new(label, der),
         });
     }
     let marker =
@@ -213,7 +166,7 @@ fn from_pem(text: &str) -> Result<Vec<Block>, Invalid> {
 }
 
 /// Recognises a file of DER by the types of its first elements.
-fn from_der(bytes: &[u8]) -> Option<Block> {
+fn from_der(bytes: &[u8]) -> Option<Pem> {
     let (SEQUENCE, content, []) = split_der(bytes)? else { return None };
     let (first, value, rest) = split_der(content)?;
     let (second, _, rest) = split_der(rest)?;
@@ -231,7 +184,7 @@ fn from_der(bytes: &[u8]) -> Option<Block> {
         (OBJECT_ID, ..) => "PKCS7",
         _ => return None,
     };
-    Some(Block { label: label.to_owned(), der: bytes.to_vec() })
+    Some(Pem::new(label, bytes))
 }
 
 /// Returns the tag and the content of the first element, and the bytes after it.

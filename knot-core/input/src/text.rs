@@ -9,6 +9,8 @@ use std::{
     path::Path,
 };
 
+use encoding_rs::{Encoding, UTF_8};
+
 /// Maximum size of a file or of standard input, in bytes.
 pub const MAX_SIZE: usize = 1 << 20;
 /// The byte order mark.
@@ -31,6 +33,15 @@ pub enum TextError {
         line: usize,
         /// The encoding that the beginning of the text announces.
         encoding: &'static str,
+    },
+    /// It has the character U+0000, which no text has.
+    #[error(
+        "line {line} has a zero byte, so this is UTF-32, UTF-16 without a byte order mark, or no \
+         text: save the text as UTF-8"
+    )]
+    Zero {
+        /// The first line that has one, starting at 1.
+        line: usize,
     },
 }
 
@@ -76,16 +87,16 @@ pub fn read_bytes(input: impl Read) -> Result<Vec<u8>, TextError> {
     if bytes.len() > MAX_SIZE { Err(TextError::TooLarge) } else { Ok(bytes) }
 }
 
-/// Reads the first line of a text, without its line ending. Unless the text is UTF-16 or UTF-32,
-/// this does not wait for the end of the input.
+/// Reads the first line of a text, without its line ending. Unless the text is UTF-16, this does
+/// not wait for the end of the input.
 ///
 /// # Errors
 /// As for [`read_file`].
 pub fn read_line(mut input: impl BufRead) -> Result<String, TextError> {
     let mut bytes = Vec::new();
     input.by_ref().take(MAX_SIZE as u64 + 1).read_until(b'\n', &mut bytes)?;
-    // In these encodings, the byte of a line feed can be a part of any character.
-    if Wide::of(&bytes).is_some() {
+    // In UTF-16, the byte of a line feed can be a part of any character.
+    if Encoding::for_bom(&bytes).is_some_and(|(encoding, _)| encoding != UTF_8) {
         bytes.extend(read_bytes(input)?);
     }
     Ok(decode(&bytes)?.lines().next().unwrap_or_default().to_owned())
@@ -96,24 +107,24 @@ pub fn value(text: &str) -> &str {
     text.strip_suffix('\n').unwrap_or(text)
 }
 
-/// Decodes UTF-8, UTF-16 or UTF-32, and [normalises](normalise) the result.
-///
-/// Only UTF-32 needs a byte order mark.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, and [normalises](normalise) the result.
 ///
 /// # Errors
-/// There are too many bytes, or they are not text.
+/// There are too many bytes, or they have another encoding.
 pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     if bytes.len() > MAX_SIZE {
         return Err(TextError::TooLarge);
     }
-    let text = match Wide::of(bytes) {
-        Some(encoding) => &encoding.decode(bytes)?,
-        None => str::from_utf8(bytes).map_err(|_| {
-            let valid = bytes.utf8_chunks().next().map(|chunk| chunk.valid());
-            undecodable(valid.unwrap_or_default(), "UTF-8")
-        })?,
-    };
-    Ok(normalise(text))
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
+    let line_with = |character: char| text.find(character).map(|at| line_at(&text, at).0);
+    if let Some(line) = line_with('\0') {
+        return Err(TextError::Zero { line });
+    }
+    if has_errors {
+        let line = line_with(char::REPLACEMENT_CHARACTER).unwrap_or(1);
+        return Err(TextError::Encoding { line, encoding: encoding.name() });
+    }
+    Ok(normalise(&text))
 }
 
 /// Removes the byte order mark and the end-of-file mark of DOS, and ends each line with a line feed.
@@ -132,49 +143,4 @@ pub fn normalise(text: &str) -> String {
 pub fn line_at(text: &str, offset: usize) -> (usize, &str) {
     let before = text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
     (before + 1, text.split('\n').nth(before).unwrap_or_default())
-}
-
-fn undecodable(valid: &str, encoding: &'static str) -> TextError {
-    TextError::Encoding { line: valid.matches('\n').count() + 1, encoding }
-}
-
-/// An encoding whose units have several bytes.
-#[derive(Clone, Copy)]
-struct Wide {
-    width: usize,
-    is_big_endian: bool,
-}
-
-impl Wide {
-    /// Recognises the byte order mark, or else the zero bytes of the first two characters.
-    fn of(bytes: &[u8]) -> Option<Self> {
-        let (width, is_big_endian) = match bytes {
-            [0xff, 0xfe, 0, 0, ..] => (4, false),
-            [0, 0, 0xfe, 0xff, ..] => (4, true),
-            [0xff, 0xfe, ..] | [1..=0xff, 0, 1..=0xff, 0, ..] => (2, false),
-            [0xfe, 0xff, ..] | [0, 1..=0xff, 0, 1..=0xff, ..] => (2, true),
-            _ => return None,
-        };
-        Some(Self { width, is_big_endian })
-    }
-
-    fn decode(self, bytes: &[u8]) -> Result<String, TextError> {
-        let append = |unit: u32, byte: &u8| (unit << 8) | u32::from(*byte);
-        let units = bytes.chunks_exact(self.width).map(|unit| match self.is_big_endian {
-            true => unit.iter().fold(0, append),
-            false => unit.iter().rev().fold(0, append),
-        });
-        let (encoding, characters): (_, Vec<_>) = match self.width {
-            2 => {
-                let units = units.filter_map(|unit| u16::try_from(unit).ok());
-                ("UTF-16", char::decode_utf16(units).map(Result::ok).collect())
-            }
-            _ => ("UTF-32", units.map(char::from_u32).collect()),
-        };
-        let text: String = characters.iter().map_while(|character| *character).collect();
-        if characters.contains(&None) || !bytes.len().is_multiple_of(self.width) {
-            return Err(undecodable(&text, encoding));
-        }
-        Ok(text)
-    }
 }

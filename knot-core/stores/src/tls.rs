@@ -1,6 +1,6 @@
 //! The certificates for a TLS connection to a database, and the remedies for failed handshakes.
 
-use base64::{Engine as _, prelude::BASE64_STANDARD};
+use knot_input::pem;
 use rustls::{RootCertStore, pki_types::CertificateDer};
 
 /// The settings of one TLS connection. Certificates and keys are PEM.
@@ -35,11 +35,7 @@ pub(crate) fn default_authorities() -> Vec<u8> {
     let is_readable =
         |one: &&CertificateDer<'_>| RootCertStore::empty().add((*one).clone()).is_ok();
     let all = machine.iter().filter(is_readable).chain(webpki_root_certs::TLS_SERVER_ROOT_CERTS);
-    let pem = |one: &CertificateDer<'_>| {
-        let content = BASE64_STANDARD.encode(one);
-        format!("-----BEGIN CERTIFICATE-----\n{content}\n-----END CERTIFICATE-----\n")
-    };
-    let all: String = all.map(pem).chain(knot_input::pem::overlooked_authorities()).collect();
+    let all: String = all.map(|one| pem::encode_certificate(one)).collect();
     (all + &knot_input::outbound::current().authorities).into_bytes()
 }
 

@@ -120,10 +120,10 @@ impl Client {
         token: Option<String>,
         config_dir: Option<ConfigDir>,
     ) -> Result<Self, Failure> {
-        route::check()?;
         let connect_timeout =
             if endpoints.has_others() { CONNECT_TIMEOUT_WITH_OTHERS } else { CONNECT_TIMEOUT };
         let uses_tls = endpoints.order().iter().any(Address::is_https);
+        route::check(uses_tls)?;
         let http = Connections::new(Settings { connect_timeout, uses_tls }).map_err(|error| {
             Failure::local(format!(
                 "cannot set up TLS: {}; check that CA certificates are installed",

@@ -44,7 +44,7 @@ pub(super) fn inputs() -> Vec<Vec<u8>> {
             "---- BEGIN SSH2 PUBLIC KEY ----\nComment: a\\\nb\n{key}\n---- END SSH2 PUBLIC KEY ----"
         ),
         "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n",
-        "-----BEGIN EC PRIVATE KEY-----\\nMAA=\\n-----END EC PRIVATE KEY-----",
+        "-----BEGIN EC PRIVATE KEY----- MAA= -----END EC PRIVATE KEY-----",
     ]);
     seeds.extend([b"\xff\xfe4\0g\0\r\0\n\0".to_vec(), b"\x30\x06\x30\0\x30\0\x03\0".to_vec()]);
     seeds

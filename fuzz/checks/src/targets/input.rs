@@ -66,11 +66,10 @@ pub fn check(bytes: &[u8]) {
             assert_eq!(read(plain.as_bytes()), Ok(plain));
         }
     }
-    assert!(pem::expiry(bytes).is_none_or(|time| time.ends_with('Z')));
     assert!(!text::read_line(bytes).is_ok_and(|line| line.contains('\n')));
     check_links(&String::from_utf8_lossy(bytes));
     if let Ok(text) = text::decode(bytes) {
-        assert!(!text.contains("\r\n"));
+        assert!(!text.contains("\r\n") && !text.contains('\0'));
         check_values(&text);
         check_keys(&text);
     }

@@ -4,7 +4,10 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use knot_input::{pem, ssh_keys, text};
 use proptest::prelude::*;
 
-use crate::{assert_refused, one_of, texts::encodings};
+use crate::{
+    assert_refused, one_of,
+    texts::{encodings, other_encodings},
+};
 
 /// Returns a key of a type in base64.
 fn key(kind: &str, fields: &[&[u8]]) -> String {
@@ -60,14 +63,14 @@ proptest! {
     #[test]
     fn a_certificate_and_its_key_are_found_in_each_layout(
         content in prop::collection::vec(any::<u8>(), 100..300),
-        (width, between) in (20..900_usize, one_of(&["\n", "\r\n", "\n    ", " ", "\\n"])),
+        (width, between) in (20..900_usize, one_of(&["\n", "\r\n", "\n    ", " "])),
     ) {
         let certificate = sequence(&[(0x30, &content), (0x30, &[]), (3, &[0])]);
         let key = sequence(&[(2, &[0]), (0x30, &[]), (4, &content)]);
         let both = [("PRIVATE KEY", &key), ("CERTIFICATE", &certificate)];
         let clean = both.map(|(label, der)| Ok(block(label, der, 64, "\n")));
         let file = both.map(|(label, der)| block(label, der, width, between)).join("subject=Büro\n");
-        for bytes in encodings(&file).into_iter().chain([BASE64_STANDARD.encode(&file).into()]) {
+        for bytes in encodings(&file) {
             prop_assert_eq!(&[pem::private_key(&bytes), pem::certificates(&bytes)], &clean);
         }
         prop_assert_eq!([pem::private_key(&key), pem::certificates(&certificate)], clean);
@@ -119,4 +122,34 @@ fn other_tls_files_are_refused_with_the_remedy() {
     );
     assert_refused(pem::certificates("—–BEGIN CERTIFICATE—–".as_bytes()), "line 1 has a long dash");
     assert_refused(pem::certificates(b""), "no certificate");
+}
+
+#[test]
+fn pem_in_another_encoding_is_refused_with_its_cause() {
+    let [certificate, key] =
+        ["CERTIFICATE", "PRIVATE KEY"].map(|label| block(label, &sequence(&[]), 64, "\r\n"));
+    let file = format!("subject=Büro\r\n{certificate}{key}");
+    for (bytes, message) in other_encodings(&file) {
+        assert_refused(pem::certificates(&bytes), message);
+        assert_refused(pem::private_key(&bytes), message);
+    }
+    let wrapped = BASE64_STANDARD.encode(&file);
+    assert_refused(pem::certificates(wrapped.as_bytes()), "expected a line -----BEGIN CERTIFICATE");
+}
+
+#[test]
+fn no_certificate_of_a_bundle_is_skipped() {
+    let der = sequence(&[]);
+    let whole = block("CERTIFICATE", &der, 64, "\n");
+    let cut = whole.replace("-----END CERTIFICATE-----\n", "");
+    for (bundle, cause) in [
+        (format!("{whole}{cut}"), "line 4: the block has no line -----END"),
+        (format!("{cut}{whole}"), "line 1: the block is damaged"),
+        (format!("{whole}{}", whole.replace('\n', "\\n")), "line 4: the block is damaged"),
+        (format!("{whole}{}", whole.replace(' ', "\u{a0}")), "line 4 has a no-break space"),
+    ] {
+        assert_refused(pem::certificates(bundle.as_bytes()), cause);
+    }
+    let trusted = block("TRUSTED CERTIFICATE", &der.repeat(2), 64, "\n");
+    assert_eq!(pem::certificates(format!("{whole}{trusted}").as_bytes()), Ok(whole.repeat(2)));
 }

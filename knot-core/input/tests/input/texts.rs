@@ -7,16 +7,31 @@ use proptest::prelude::*;
 
 use crate::{assert_refused, one_of, spelling};
 
-/// Returns a text in UTF-8, and with a byte order mark in each encoding.
-pub(crate) fn encodings(text: &str) -> [Vec<u8>; 6] {
+/// Returns a text in UTF-8, and with a byte order mark in each encoding of Notepad and PowerShell.
+pub(crate) fn encodings(text: &str) -> [Vec<u8>; 4] {
     let marked = format!("\u{feff}{text}");
     [
         text.into(),
         marked.clone().into(),
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        marked.chars().map(u32::from).flat_map(u32::to_le_bytes).collect(),
-        marked.chars().map(u32::from).flat_map(u32::to_be_bytes).collect(),
+    ]
+}
+
+/// Returns a text whose first line has an umlaut in each encoding that is refused, with the message.
+pub(crate) fn other_encodings(text: &str) -> [(Vec<u8>, &'static str); 5] {
+    const ZERO: &str = "line 1 has a zero byte, so this is UTF-32, UTF-16 without a byte order \
+                        mark, or no text: save the text as UTF-8";
+    let marked = format!("\u{feff}{text}");
+    [
+        (marked.chars().map(u32::from).flat_map(u32::to_le_bytes).collect(), ZERO),
+        (marked.chars().map(u32::from).flat_map(u32::to_be_bytes).collect(), ZERO),
+        (text.encode_utf16().flat_map(u16::to_le_bytes).collect(), ZERO),
+        (text.encode_utf16().flat_map(u16::to_be_bytes).collect(), ZERO),
+        (
+            text.chars().map(|latin| u8::try_from(latin).unwrap()).collect(),
+            "line 1 is not valid UTF-8: save the text as UTF-8",
+        ),
     ]
 }
 
@@ -47,9 +62,13 @@ proptest! {
 }
 
 #[test]
-fn utf_16_needs_no_mark() {
-    let bytes: Vec<_> = "a: é\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-    assert_eq!(text::decode(&bytes).unwrap(), "a: é\n");
+fn every_other_encoding_is_refused_with_its_cause() {
+    for (bytes, message) in other_encodings("a: Büro\r\nb: c\r\n") {
+        assert_refused(text::decode(&bytes), message);
+        assert_refused(text::read_line(bytes.as_slice()), message);
+    }
+    assert_refused(text::decode(b"a\nb\0"), "line 2 has a zero byte");
+    assert_eq!(text::decode("\u{fffd}".as_bytes()).unwrap(), "\u{fffd}");
 }
 
 #[test]

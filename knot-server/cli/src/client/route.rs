@@ -30,13 +30,16 @@ pub(super) fn configure(builder: ClientBuilder, is_https: bool) -> ClientBuilder
         // So that plain HTTP works on machines without CA certificates.
         return builder.tls_certs_only([]);
     }
-    let all =
-        pem::overlooked_authorities().unwrap_or_default() + FURTHER.as_deref().unwrap_or_default();
+    let all = FURTHER.as_deref().unwrap_or_default();
     builder.tls_certs_merge(Certificate::from_pem_bundle(all.as_bytes()).unwrap_or_default())
 }
 
-/// Returns a failure if the file with further CAs cannot be read.
-pub(super) fn check() -> Result<(), Failure> {
+/// Returns a failure if a file with CAs cannot be read. That of the machine matters only if the client
+/// `uses_tls`.
+pub(super) fn check(uses_tls: bool) -> Result<(), Failure> {
+    if uses_tls {
+        pem::check_ssl_cert_file().map_err(|why| Failure::local(why.to_string()))?;
+    }
     FURTHER
         .as_ref()
         .err()

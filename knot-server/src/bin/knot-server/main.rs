@@ -5,7 +5,6 @@
 extern crate knot_cli;
 
 mod addresses;
-mod authorities;
 mod backup;
 mod commands;
 mod doctor;
@@ -31,7 +30,7 @@ use std::{
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use knot_drivers::{launcher, outbound_settings::OutboundSettings};
-use knot_input::duration;
+use knot_input::{duration, pem};
 use knot_server::{dev, node};
 use knot_server_monitoring::telemetry::{LogFormat, Telemetry};
 use knot_server_operations::{
@@ -291,10 +290,8 @@ fn main() -> ExitCode {
     if is_called("knot") {
         return knot_cli::main();
     }
-    if let Err(error) = authorities::restart_if_overlooked() {
-        return fail(&format!(
-            "cannot use the file in SSL_CERT_FILE: {error}; save it as UTF-8 without a BOM"
-        ));
+    if let Err(error) = pem::check_ssl_cert_file() {
+        return fail(&error.to_string());
     }
     if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
         mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY);

@@ -1,9 +1,13 @@
 //! `config check` reads `knot.toml` as users write it, and passes only what will work.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use knot_server_operations::config::{Config, FILE, Flags};
-use knot_test_support::{commands::describe, files::path, programs::knot_server};
+use knot_test_support::{
+    commands::describe,
+    files::path,
+    programs::{knot_server, server_program},
+};
 
 /// Returns the configuration that the command prints, or its error.
 fn check(data: &Path, file: &[u8], flags: &[&str]) -> Result<String, String> {
@@ -82,7 +86,31 @@ fn a_certificate_is_read_in_each_usual_layout() {
     let mut old = rcgen::CertificateParams::default();
     old.not_after = rcgen::date_time_ymd(2001, 2, 3);
     let error = with(old.self_signed(&own.signing_key).unwrap().der(), all.as_bytes()).unwrap_err();
-    assert!(error.contains("expired at 2001-02-03T00:00:00Z"), "{error}");
+    assert!(error.contains("expired at 2001-02-03T00:00:00.000Z"), "{error}");
+}
+
+#[test]
+fn authorities_that_libraries_would_skip_stop_the_program() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("ca.pem");
+    let pem = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap().cert.pem();
+    let marked = format!("\u{feff}{pem}");
+    for (content, is_usable) in [
+        (Vec::new(), true),
+        (pem.replace('\n', "\r\n").into_bytes(), true),
+        ([&b"# B\xfcro\n"[..], pem.as_bytes()].concat(), true),
+        (format!("{marked}{pem}").into_bytes(), false),
+        (format!("{pem}  {pem}").into_bytes(), false),
+        (marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), false),
+        (marked.chars().map(u32::from).flat_map(u32::to_le_bytes).collect(), false),
+    ] {
+        fs::write(&file, content).unwrap();
+        let mut server = Command::new(server_program());
+        let output = server.arg("--version").env("SSL_CERT_FILE", &file).output().unwrap();
+        let text = describe(&output);
+        let has_remedy = text.contains("SSL_CERT_FILE") && text.contains("UTF-8 without a BOM");
+        assert_eq!((output.status.success(), has_remedy), (is_usable, !is_usable), "{text}");
+    }
 }
 
 #[test]

@@ -6,10 +6,7 @@
 use std::net::SocketAddr;
 
 use knot_core::{clock::Timestamp, net::families};
-use knot_input::{
-    address::{self, HostPort},
-    pem,
-};
+use knot_input::address::{self, HostPort};
 
 use super::{
     Config, Error, StoreLocation,
@@ -89,8 +86,8 @@ fn check_certificate(files: &Files) -> Result<(), Error> {
         };
         Error::Value { key, why: error.to_string() }
     })?;
-    let expiry = certified.cert.first().and_then(|own| pem::expiry(own));
-    match expiry.filter(|expiry| *expiry < Timestamp::now().to_string()) {
+    let expiry = certified.cert.first().and_then(|own| https::validity(own)).map(|own| own.until);
+    match expiry.filter(|expiry| *expiry < Timestamp::now()) {
         Some(expiry) => Err(Error::Value {
             key: "http.certificate",
             why: format!("{} expired at {expiry}: renew it", files.certificate.display()),

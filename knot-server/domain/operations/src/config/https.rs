@@ -105,12 +105,10 @@ impl Files {
 
 /// Returns the validity of a certificate in DER.
 pub(crate) fn validity(certificate: &[u8]) -> Option<Validity> {
-    // The date that stands for "never" is beyond the range of jiff.
-    let time =
-        |text: String| Timestamp(text.parse().unwrap_or(jiff::Timestamp::MAX).as_millisecond());
-    let (from, until) =
-        (knot_input::pem::beginning(certificate)?, knot_input::pem::expiry(certificate)?);
-    Some(Validity { from: time(from), until: time(until) })
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let (from, until) = (parsed.validity().not_before, parsed.validity().not_after);
+    let [from, until] = [from, until].map(|time| Timestamp(time.timestamp().saturating_mul(1_000)));
+    Some(Validity { from, until })
 }
 
 /// Returns whether a certificate is valid for a host, or for all that a name such as `*.example.org` stands for.

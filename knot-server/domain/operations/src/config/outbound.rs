@@ -3,17 +3,14 @@
 
 use knot_core::clock::Timestamp;
 use knot_drivers::outbound_settings::OutboundSettings;
-use knot_input::{
-    outbound::{self, Outbound},
-    pem,
-};
+use knot_input::outbound::{self, Outbound};
 use rustls::{
     RootCertStore,
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 use webpki_root_certs::TLS_SERVER_ROOT_CERTS;
 
-use super::{Config, Error};
+use super::{Config, Error, https::validity};
 
 /// Maximum size of the further CAs as PEM, in bytes. Containers get them in one environment variable.
 const MAX_AUTHORITIES: usize = 60 << 10;
@@ -69,8 +66,8 @@ impl Config {
 }
 
 fn check_expiry(outbound: &Outbound) -> Result<(), Error> {
-    let last = certificates(outbound).iter().filter_map(|one| pem::expiry(one)).max();
-    match last.filter(|expiry| *expiry < Timestamp::now().to_string()) {
+    let last = certificates(outbound).iter().filter_map(|one| Some(validity(one)?.until)).max();
+    match last.filter(|expiry| *expiry < Timestamp::now()) {
         Some(expiry) => {
             Err(invalid_ca(format!("the CA expired at {expiry}: get its new certificate")))
         }
@@ -108,6 +105,8 @@ fn invalid_ca(why: String) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use knot_input::pem;
+
     use super::*;
 
     #[test]

@@ -145,14 +145,13 @@ async fn with_private_certificate() -> (String, String) {
 }
 
 #[test]
-fn a_private_authority_is_trusted_however_its_file_was_saved() {
+fn a_private_authority_in_ssl_cert_file_is_trusted() {
     rustls::crypto::ring::default_provider().install_default().ok();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (endpoint, pem) = runtime.block_on(with_private_certificate());
     let directory = tempfile::tempdir().unwrap();
     let [file, kit] = ["ca.pem", "kit"].map(|name| directory.path().join(name));
-    let units = format!("\u{feff}{pem}").replace('\n', "\r\n");
-    std::fs::write(&file, Vec::from_iter(units.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+    std::fs::write(&file, pem.replace('\n', "\r\n")).unwrap();
     let cluster =
         TestCluster::start_custom(1, |_, server| server.set("SSL_CERT_FILE", file.display()));
     let options = arguments(&endpoint);
