@@ -109,10 +109,8 @@ impl SpaceConnector {
         let (mut current, mut notified) = (None, String::new());
         loop {
             let space = self.app.replica.get(self.space);
-            let status = space
-                .as_ref()
-                .and_then(|space| self.app.replica.record(self.space, space.placement.server));
-            let status: SpaceStatus = status.unwrap_or_default();
+            let status =
+                space.as_ref().map(|space| start::status_of(&self.app, space)).unwrap_or_default();
             current = current.or(self.entered());
             let run = run_status(space.as_deref(), &status, current);
             if let (RunStatus::Ending(_) | RunStatus::Ended(_), Some(generation)) = (&run, current)
@@ -162,8 +160,7 @@ impl SpaceConnector {
             };
             let allowed = access::check_feature(&self.app.replica, &space, Feature::Ssh).await;
             allowed.map_err(|off| off.to_string())?;
-            let status: SpaceStatus =
-                self.app.replica.record(self.space, space.placement.server).unwrap_or_default();
+            let status = start::status_of(&self.app, &space);
             let (needs_script, has_started, entered) = {
                 let History { awaits_own_start, has_started, entered, .. } = *self.history.lock();
                 (awaits_own_start && entry == Entry::Program, has_started, entered)
@@ -319,12 +316,12 @@ fn run_status(space: Option<&Space>, status: &SpaceStatus, known: Option<Generat
 
 /// Returns why the home has stopped a space by itself, in brackets, or an empty string.
 fn reason(status: &SpaceStatus) -> String {
-    start::why_stopped(status.clone()).map(|why| format!(" ({why})")).unwrap_or_default()
+    start::why_stopped(status).map(|why| format!(" ({why})")).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use knot_core::model::{Notice, NoticeKind};
+    use knot_core::model::{NoticeTopic, SpaceNotice};
 
     use super::*;
 
@@ -347,8 +344,10 @@ mod tests {
         status.state = ObservedState::Stopped;
         let ended = |message: &str| RunStatus::Ended(message.to_owned());
         assert_eq!(run_status(Some(&space), &status, known), ended("was stopped"));
-        let notice = Some(Notice::new(NoticeKind::Automatic, "stopped by its schedule"));
-        let automatic = SpaceStatus { notice, ..status.clone() };
+        let mut notice = SpaceNotice::default();
+        (notice.topic, notice.message) =
+            (NoticeTopic::Automatic, "stopped by its schedule".to_owned());
+        let automatic = SpaceStatus { notices: vec![notice], ..status.clone() };
         let explained = ended("was stopped (stopped by its schedule)");
         assert_eq!(run_status(Some(&space), &automatic, known), explained);
         assert_eq!(run_status(Some(&space), &status, None), RunStatus::NotStarted);

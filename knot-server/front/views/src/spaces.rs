@@ -60,7 +60,7 @@ impl<'a> SpaceViews<'a> {
         let template = self.app.replica.get(space.template);
         let template_name = template.as_ref().map(|template| template_name(self.app, template));
         let home = self.app.replica.get(server_id(space.placement.server));
-        let status: Option<SpaceStatus> = self.app.replica.record(doc.id(), space.placement.server);
+        let status = knot_facts::status::of(&self.app.replica, doc.id(), space.placement.server);
         let server = self.app.replica.shared_record::<ServerStatus>(
             server_id(space.placement.server),
             space.placement.server,

@@ -32,6 +32,7 @@ pub mod secrets;
 pub mod servers;
 pub mod setbacks;
 pub mod stale;
+pub mod status;
 pub mod stored;
 pub mod systems;
 pub mod tally;

@@ -1,3 +1,4 @@
 //! Reads the records that earlier releases have written. Only its own server can replace a record, so these readers stay.
 
 pub mod archives;
+pub mod notices;

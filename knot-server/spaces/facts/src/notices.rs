@@ -1,13 +1,9 @@
 //! Creates and joins the notices in the record of a space.
 
-pub mod compat;
+use knot_core::model::{Notice, NoticeKind, NoticeLifetime, NoticeTopic, SpaceNotice, SpaceStatus};
 
-use knot_core::model::{NoticeLifetime, NoticeTopic, SpaceNotice, SpaceStatus};
-
-use self::compat::upgrade;
-
-/// The text between two messages. Releases up to 0.2 split at it.
-const SEPARATOR: &str = "; ";
+/// The text between two messages.
+pub(crate) const SEPARATOR: &str = "; ";
 
 /// Returns a notice with the lifetime of its topic.
 pub fn new(topic: NoticeTopic, subject: &str, message: String) -> SpaceNotice {
@@ -23,12 +19,33 @@ pub fn new(topic: NoticeTopic, subject: &str, message: String) -> SpaceNotice {
     notice
 }
 
-/// Joins urgent news and the lasting notices of a record, which may be from an older release.
+/// Joins urgent news and the lasting notices of a record.
 pub fn with_warnings(news: Vec<String>, status: &SpaceStatus) -> Option<String> {
-    let mut lasting = upgrade(status.clone()).notices;
-    lasting.retain(|notice| notice.lifetime != NoticeLifetime::Transient);
-    let all = news.iter().chain(lasting.iter().map(|notice| &notice.message));
+    let lasting =
+        status.notices.iter().filter(|notice| notice.lifetime != NoticeLifetime::Transient);
+    let all = news.iter().chain(lasting.map(|notice| &notice.message));
     Some(join(all.map(String::as_str))).filter(|text| !text.is_empty())
+}
+
+/// Sets the joined notice and the texts of the problems from the typed lists. Views show them.
+pub fn derive_texts(status: &mut SpaceStatus) {
+    status.notice = joined(&status.notices);
+    if let Some(workspace) = &mut status.workspace {
+        workspace.problems =
+            workspace.home_problems.iter().map(|one| one.message.clone()).collect();
+    }
+}
+
+fn joined(notices: &[SpaceNotice]) -> Option<Notice> {
+    let must_last = notices.iter().any(|one| one.lifetime != NoticeLifetime::Transient);
+    let kind = match notices.first()?.topic {
+        _ if must_last => NoticeKind::Outcome,
+        NoticeTopic::Automatic => NoticeKind::Automatic,
+        NoticeTopic::Waiting => NoticeKind::Waiting,
+        NoticeTopic::ManagedElsewhere => NoticeKind::ManagedElsewhere,
+        _ => NoticeKind::Unknown,
+    };
+    Some(Notice::new(kind, join(notices.iter().map(|one| one.message.as_str()))))
 }
 
 /// Joins messages, and leaves out repeated ones.

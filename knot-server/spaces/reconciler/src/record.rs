@@ -18,8 +18,7 @@
 //!
 //! Each kind needs a `Remedy`, from which the page of the space takes its controls.
 //!
-//! Add new events and warnings to `record/tests/property.rs`. `notices/compat.rs` of `knot-facts` derives
-//! the text that older servers read.
+//! Add new events and warnings to `record/tests/property.rs`.
 
 mod apply;
 mod event;
@@ -30,7 +29,6 @@ use knot_core::{
     model::{NoticeTopic, Space, SpaceNotice, SpaceStatus},
     replica::{EditError, Replica},
 };
-use knot_facts::notices::compat::upgrade;
 
 pub(crate) use self::{
     apply::{Moment, apply},
@@ -97,7 +95,7 @@ pub async fn skip_generations(
 }
 
 fn stored(replica: &Replica, space: Id<Space>) -> SpaceStatus {
-    upgrade(replica.record(space, replica.me()).unwrap_or_default())
+    knot_facts::status::of(replica, space, replica.me()).unwrap_or_default()
 }
 
 async fn publish(

@@ -10,7 +10,7 @@ use knot_core::{
         SpaceStatus, WorkspaceStatus,
     },
 };
-use knot_facts::notices::{self, compat::derive_texts};
+use knot_facts::notices::{self, derive_texts};
 use knot_server_http::html::advice::with_controls;
 use knot_server_state::app::PortSettings;
 use reqwest::Method;

@@ -17,7 +17,6 @@ use knot_engine::Platform;
 use knot_facts::{
     current::{NoValidRevision, current},
     indexes::volumes_of,
-    notices::compat::upgrade,
     resolved_template,
 };
 use knot_server_state::{
@@ -64,11 +63,16 @@ async fn unless_stalled<T>(
     written.ok_or_else(Problem::stalled)?.map(drop)
 }
 
+/// Returns the home's record of a space, or an empty one.
+pub fn status_of(app: &App, space: &Doc<Space>) -> SpaceStatus {
+    knot_facts::status::of(&app.replica, space.id(), space.placement.server).unwrap_or_default()
+}
+
 /// Returns why the home has stopped a space by itself, such as `stopped by its schedule`. The space must not be
 /// requested to run.
-pub fn why_stopped(status: SpaceStatus) -> Option<String> {
-    let mut notices = upgrade(status).notices.into_iter();
-    notices.find(|notice| notice.topic == NoticeTopic::Automatic).map(|notice| notice.message)
+pub fn why_stopped(status: &SpaceStatus) -> Option<String> {
+    let notice = status.notices.iter().find(|notice| notice.topic == NoticeTopic::Automatic)?;
+    Some(notice.message.clone())
 }
 
 /// Returns the status of a space if its last start failed. The home leaves a failed generation

@@ -184,7 +184,7 @@ fn by_hand() -> String {
 
 /// Returns why the home has stopped a space by itself, as a sentence.
 pub(super) fn why_stopped(app: &App, space: &Doc<Space>) -> Option<String> {
-    start::why_stopped(status(app, space)).map(|why| sentence(&why))
+    start::why_stopped(&start::status_of(app, space)).map(|why| sentence(&why))
 }
 
 /// Shows the reason to the space's users only.

@@ -10,7 +10,6 @@ use knot_core::{
     model::{CauseKind, Remedy, Space, SpaceNotice, SpaceStatus},
     replica::Doc,
 };
-use knot_facts::notices::compat::upgrade;
 use knot_input::repository::{Address, Url};
 use knot_server_http::html::in_query;
 use knot_server_rules::secrets::{TokenSlot, token_slot};
@@ -38,13 +37,13 @@ pub(super) struct Circumstances {
 impl Circumstances {
     pub(super) fn new(app: &App, caller: &Caller, space: &Doc<Space>) -> Self {
         let may = |action| permissions::may(caller, space, action);
-        let status: Option<SpaceStatus> = app.replica.record(space.id(), space.placement.server);
+        let status = knot_facts::status::of(&app.replica, space.id(), space.placement.server);
         let template = app.replica.get(space.template);
         // A confined space gets only the secrets that its token lists.
         let is_own = space.owner() == caller.user && space.confined_to.is_none();
         let url = space.repository.as_ref().and_then(|one| Url::parse(&one.url).ok());
         Self {
-            status: upgrade(status.unwrap_or_default()),
+            status: status.unwrap_or_default(),
             may_edit_template: permissions::may_write_templates(caller),
             may_edit_parameters: may(SpaceAction::Parameters)
                 && template.is_some_and(|template| !template.parameters.is_empty()),

@@ -11,7 +11,7 @@ use knot_core::{
     },
 };
 use knot_engine::Platform;
-use knot_facts::{expiry::MAX_LEAD, notices::compat};
+use knot_facts::{expiry::MAX_LEAD, notices::derive_texts};
 
 use super::{
     event::{Event, FilesEvent, Start},
@@ -50,7 +50,7 @@ pub(crate) fn apply(mut status: SpaceStatus, event: Event, at: Moment) -> SpaceS
     status.provisioned = reached(ObservedState::Starting, status.provisioned);
     status.ready = reached(ObservedState::Running, status.ready);
     drop_unfinished_steps(&mut status);
-    compat::derive_texts(&mut status);
+    derive_texts(&mut status);
     status
 }
 

@@ -12,6 +12,7 @@ use knot_core::{
     },
 };
 use knot_engine::Platform;
+use knot_facts::migrations::notices::upgrade;
 
 use super::{apply::MAX_PER_TOPIC, *};
 use crate::plan::Cause;

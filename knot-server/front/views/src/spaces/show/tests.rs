@@ -171,7 +171,7 @@ fn the_notices_of_a_rebuild_are_listed_and_stay_in_the_cause() {
     {
         status.notices.push(knot_facts::notices::new(topic, "", text.to_owned()));
     }
-    knot_facts::notices::compat::derive_texts(status);
+    knot_facts::notices::derive_texts(status);
     assert_eq!(listed(&shown(&fixture)), [(Volume, "old")]);
     fixture.space.rebuild = Generation { term: 1, n: 1 };
     let space = shown(&fixture);
@@ -195,13 +195,14 @@ fn no_news_hides_or_repeats_a_warning_about_files() {
     let mut warning = model::SpaceNotice::default();
     warning.message = WARNING.to_owned();
     for (words, happen) in news {
-        // An older home writes only the joined notice.
+        // A record of release 0.2 has only the joined notice.
         for notices in [vec![warning.clone(); 2], Vec::new()] {
             let mut fixture = fixture();
             let status = fixture.status.as_mut().unwrap();
             status.notice =
                 Some(model::Notice::new(model::NoticeKind::Outcome, WARNING.to_owned()));
             (status.notices, status.files.missing) = (notices, vec!["data".to_owned()]);
+            fixture.status = fixture.status.take().map(knot_facts::migrations::notices::upgrade);
             happen(&mut fixture);
             let cause = shown(&fixture).cause.unwrap();
             assert!(cause.contains(words) && cause.contains("from the engine: data"), "{cause}");

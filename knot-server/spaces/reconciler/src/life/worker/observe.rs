@@ -13,7 +13,6 @@ use knot_facts::{
     freshness::Freshness,
     indexes::volumes_of,
     mask,
-    notices::compat::upgrade,
 };
 use tokio::time::Instant;
 
@@ -31,7 +30,7 @@ impl Worker {
         let (me, replica, engines) = (context.me, &context.replica, &context.engines);
         let freshness = context.freshness.of(self.space);
         let space = replica.get(self.space);
-        let record = replica.try_record::<SpaceStatus>(self.space, me);
+        let record = knot_facts::status::try_of(replica, self.space, me);
         let deleted = replica.tombstone(self.space).is_some();
         let own_space = space.as_ref().filter(|space| space.placement.server == me);
         let unreadable = match &record {
@@ -46,7 +45,7 @@ impl Worker {
         let missing_volumes = if record.is_some() { self.missing_volumes() } else { Vec::new() };
         let deleted_volumes =
             own_space.map(|space| self.deleted_volumes(space)).unwrap_or_default();
-        let status = upgrade(record.unwrap_or_default());
+        let status = record.unwrap_or_default();
         let template = own_space.and_then(|space| replica.get(space.template));
         let report = self.masked_report(status.generation);
         let now = replica.now();

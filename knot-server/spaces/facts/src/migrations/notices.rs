@@ -1,13 +1,13 @@
-//! The record as releases up to 0.2 read and write it: one joined notice, and problems as plain text.
+//! The record as releases up to 0.2 have written it: one joined notice, and problems as plain text.
 //!
-//! Such a release drops the typed lists when it writes a record. So a text without its list is from a release.
+//! Later releases write each text together with its typed list. So a text without its list is an old one.
 
 use knot_core::model::{
-    CauseKind, Notice, NoticeKind, NoticeLifetime, NoticeTopic, SetupProblem, SetupProblemKind,
-    SpaceNotice, SpaceStatus,
+    CauseKind, Notice, NoticeKind, NoticeTopic, SetupProblem, SetupProblemKind, SpaceNotice,
+    SpaceStatus,
 };
 
-use super::SEPARATOR;
+use crate::notices::{self, SEPARATOR};
 
 /// The phrases of the outcomes that can end before a stop.
 const PHRASES: [(&str, NoticeTopic); 5] = [
@@ -18,7 +18,7 @@ const PHRASES: [(&str, NoticeTopic); 5] = [
     ("volumes, so a stop empties some of them", NoticeTopic::TooManyVolumes),
 ];
 
-/// Adds the kinds to a record that a release has written. Other records stay as they are.
+/// Adds the kinds to a record that such a release has written. Other records stay as they are.
 pub fn upgrade(mut status: SpaceStatus) -> SpaceStatus {
     if let Some(notice) = status.notice.as_ref().filter(|_| status.notices.is_empty()) {
         status.notices = split(notice);
@@ -32,28 +32,6 @@ pub fn upgrade(mut status: SpaceStatus) -> SpaceStatus {
     status
 }
 
-/// Sets the released fields from the typed lists.
-pub fn derive_texts(status: &mut SpaceStatus) {
-    status.notice = join(&status.notices);
-    if let Some(workspace) = &mut status.workspace {
-        workspace.problems =
-            workspace.home_problems.iter().map(|one| one.message.clone()).collect();
-    }
-}
-
-fn join(notices: &[SpaceNotice]) -> Option<Notice> {
-    // After a downgrade, the home keeps only outcomes.
-    let must_last = notices.iter().any(|one| one.lifetime != NoticeLifetime::Transient);
-    let kind = match notices.first()?.topic {
-        _ if must_last => NoticeKind::Outcome,
-        NoticeTopic::Automatic => NoticeKind::Automatic,
-        NoticeTopic::Waiting => NoticeKind::Waiting,
-        NoticeTopic::ManagedElsewhere => NoticeKind::ManagedElsewhere,
-        _ => NoticeKind::Unknown,
-    };
-    Some(Notice::new(kind, super::join(notices.iter().map(|one| one.message.as_str()))))
-}
-
 fn split(notice: &Notice) -> Vec<SpaceNotice> {
     let topic = match notice.kind {
         NoticeKind::Outcome => return notice.message.split(SEPARATOR).map(outcome).collect(),
@@ -62,12 +40,12 @@ fn split(notice: &Notice) -> Vec<SpaceNotice> {
         NoticeKind::ManagedElsewhere => NoticeTopic::ManagedElsewhere,
         NoticeKind::Unknown => NoticeTopic::Unknown,
     };
-    vec![super::new(topic, "", notice.message.clone())]
+    vec![notices::new(topic, "", notice.message.clone())]
 }
 
 fn outcome(text: &str) -> SpaceNotice {
     let known = PHRASES.into_iter().find(|(phrase, _)| text.contains(phrase));
-    super::new(known.map_or(NoticeTopic::Unknown, |(_, topic)| topic), "", text.to_owned())
+    notices::new(known.map_or(NoticeTopic::Unknown, |(_, topic)| topic), "", text.to_owned())
 }
 
 /// Only the problems of services still decide something once their start is over.
