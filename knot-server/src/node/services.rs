@@ -64,6 +64,7 @@ impl Services {
         }
         let (spaces, app) = spaces_and_app(node, engines);
         if !replica.is_mirror() {
+            tasks.spawn(knot_facts::migrations::owners::follow(replica.clone()));
             tasks.spawn(kept::publish(node.clone(), app.backups.clone()));
             tasks.spawn(kept::prune(node.clone(), app.backups.clone()));
             tasks.spawn(knot_server_rules::spaces::confined::lapsed::follow(app.clone()));

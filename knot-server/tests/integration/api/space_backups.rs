@@ -9,8 +9,12 @@ use knot_core::{
     agent::files::{Entry, Item, Kind, Stamp},
     clock::Timestamp,
     generation::Generation,
-    model::{BackupFailure, ObservedState, Role, Snapshot, SpaceBackups, SpaceStatus, Tree},
+    model::{
+        BackupFailure, ObservedState, Ownership, Role, Snapshot, Space, SpaceBackups, SpaceStatus,
+        Tree,
+    },
 };
+use knot_facts::migrations::owners;
 use reqwest::Method;
 use serde_json::json;
 use tempfile::TempDir;
@@ -195,4 +199,87 @@ async fn a_new_owner_gets_no_backup_of_a_former_one() {
     bert.post(&undelete, json!({})).await.problem("forbidden");
     let done = root.post(&undelete, json!({})).await.ok().to_string();
     assert!(done.contains("files that a former owner has deleted"), "{done}");
+}
+
+/// Begins an ownership as release 0.2 does, without a list of former owners.
+async fn begin_ownership(server: &Server, space: &str, term: u64, user: &str) {
+    let user = server.root().await.get(&format!("/users/{user}")).await.ok();
+    let user = user["id"].as_str().unwrap().parse().unwrap();
+    let edit =
+        server.replica.edit::<Space, _>(space.parse().unwrap(), server.author(), move |edit| {
+            edit.set(Space::ownership, Ownership { term, user });
+            Ok(())
+        });
+    edit.await.unwrap();
+}
+
+#[tokio::test]
+async fn the_history_tells_whose_backups_release_0_2_has_written() {
+    const DAY: i64 = 24 * 3_600_000;
+    let server = start_server().await;
+    let (root, anna, bert) =
+        (server.root().await, server.create_user("anna").await, server.create_user("bert").await);
+    root.apply(TEMPLATE).await.ok();
+    let (mut stored, space) =
+        (Stored::create(&server).await, anna.create_space("dev", "box").await);
+    let (term, path) = (server.space(&space).placement.term, format!("/spaces/{space}"));
+    let (id, now) = (space.parse().unwrap(), Timestamp::now().0);
+    (stored.snapshot.generation, stored.snapshot.time) =
+        (Generation { term, n: 1 }, Timestamp(now - DAY));
+    let backup = format!("{path}/backups/{}", stored.give_to(&server, &space).await);
+    let files = format!("{backup}/directory?path=home");
+    anna.get(&files).await.ok();
+
+    // A takeover of the account begins an ownership of the same user.
+    begin_ownership(&server, &space, 3, "anna").await;
+    owners::publish(&server.replica, id).await.unwrap();
+    anna.get(&files).await.ok();
+
+    begin_ownership(&server, &space, 4, "bert").await;
+    bert.get(&files).await.problem("not_found");
+    for (term, time, is_open) in [
+        (term + 1, now - DAY, true),
+        (term, now + DAY, true),
+        (term, now + 60_000, false),
+        (term, now - DAY, false),
+    ] {
+        (stored.snapshot.generation.term, stored.snapshot.time) = (term, Timestamp(time));
+        stored.give_to(&server, &space).await;
+        owners::publish(&server.replica, id).await.unwrap();
+        root.get(&files).await.ok();
+        if is_open {
+            bert.get(&files).await.ok();
+            continue;
+        }
+        for read in [
+            files.clone(),
+            format!("{backup}/file?path=home/page.html"),
+            format!("{path}/backups/latest/directory?path=home"),
+        ] {
+            bert.get(&read).await.problem("not_found");
+        }
+        for body in [json!({}), json!({"name": "copy"})] {
+            bert.post(&format!("{backup}/restore"), body).await.problem("not_found");
+        }
+    }
+    bert.delete(&path).await.ok();
+    bert.post(&format!("{path}/undelete"), json!({})).await.problem("forbidden");
+}
+
+#[tokio::test]
+async fn a_backup_whose_owner_is_unknown_is_withheld() {
+    let server = start_server().await;
+    let (root, anna, bert) =
+        (server.root().await, server.create_user("anna").await, server.create_user("bert").await);
+    root.apply(TEMPLATE).await.ok();
+    let (mut stored, space) =
+        (Stored::create(&server).await, anna.create_space("dev", "box").await);
+    begin_ownership(&server, &space, 2, "bert").await;
+    stored.snapshot.generation.term = server.space(&space).placement.term + 1;
+    let backup = stored.give_to(&server, &space).await;
+    let files = format!("/spaces/{space}/backups/{backup}/directory?path=home");
+    bert.get(&files).await.problem("not_found");
+    root.get(&files).await.ok();
+    owners::publish(&server.replica, space.parse().unwrap()).await.unwrap();
+    bert.get(&files).await.ok();
 }

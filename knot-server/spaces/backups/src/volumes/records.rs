@@ -27,7 +27,7 @@ pub(super) fn recorded(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     if snapshots.iter().any(|one| one.owner.is_none())
         && let Some(current) = last_document(replica, space)
     {
-        snapshots.iter_mut().for_each(|one| one.owner = owners::owner_of(&current, one));
+        owners::fill(replica, space, &current, &mut snapshots);
     }
     snapshots
 }

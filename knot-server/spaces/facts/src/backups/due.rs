@@ -247,8 +247,7 @@ impl Facts {
         }
         if !self.uses_keepers {
             return self.newest().is_some_and(|one| {
-                keeper_of(&one.reference).is_some()
-                    || owners::owner_of(space, one).is_some_and(|owner| owner != space.owner())
+                keeper_of(&one.reference).is_some() || owners::may_be_of_former_owner(space, one)
             });
         }
         let is_current = |one: &Snapshot| {

@@ -140,6 +140,12 @@ fn a_store_gets_a_backup_for_a_new_owner() {
     assert_eq!(due(&facts), None);
     facts.space.ownership.user = Id::from_uuid(B.0);
     assert_eq!(due(&facts), Some(NOW));
+
+    // Release 0.2 records neither the owner of a snapshot nor a change of owner.
+    facts.record.snapshots.last_mut().unwrap().owner = None;
+    assert_eq!(due(&facts), None);
+    facts.space.ownership.term = 2;
+    assert_eq!(due(&facts), Some(NOW));
 }
 
 #[test]
