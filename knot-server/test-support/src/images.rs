@@ -244,7 +244,7 @@ fn curl(prefix: &[String]) -> Command {
 }
 
 fn digest(content: &[u8]) -> String {
-    let hash: String = Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex::encode(Sha256::digest(content));
     format!("sha256:{hash}")
 }
 

@@ -16,7 +16,7 @@ pub struct ApproveCommand {
 impl ApproveCommand {
     /// Returns the challenge for a verifier.
     pub fn challenge_for(verifier: &str) -> String {
-        Sha256::digest(verifier).iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(Sha256::digest(verifier))
     }
 }
 

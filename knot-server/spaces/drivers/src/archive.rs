@@ -30,7 +30,7 @@ impl Archive {
         header.set_size(u64::try_from(agent.len()).unwrap_or(u64::MAX));
         tar.append_data(&mut header, "agent", agent)?;
         let bytes = Bytes::from(tar.into_inner()?.finish()?);
-        let hash = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = hex::encode(Sha256::digest(&bytes));
         Ok(Self { bytes, hash, architecture: Architecture::of(agent) })
     }
 

@@ -44,8 +44,7 @@ pub(super) fn without_suffix(uri: &Uri) -> Option<Response> {
 impl GitLab {
     /// Stores a file, and returns its id.
     pub(super) fn store(&mut self, content: Bytes) -> String {
-        let oid: String =
-            Sha256::digest(&content).iter().map(|byte| format!("{byte:02x}")).collect();
+        let oid: String = hex::encode(Sha256::digest(&content));
         self.files.insert(oid.clone(), content);
         oid
     }

@@ -7,7 +7,6 @@
 //! changes all addresses.
 
 use std::{
-    fmt::Write as _,
     io::Read as _,
     sync::{LazyLock, OnceLock},
 };
@@ -113,10 +112,7 @@ static HASH: LazyLock<String> = LazyLock::new(|| {
             hash.update(part);
         }
     }
-    hash.finalize().iter().take(8).fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(hash.finalize().split_at(8).0)
 });
 
 /// Returns the address of a static file, such as `terminal.js`. It changes when any of the files

@@ -55,7 +55,7 @@ pub(super) fn redirect_to_sign_in(
     let first = format!("{}/", url.prefix.as_deref().unwrap_or_default());
     let path = if url.path.len() > MAX_PATH_LEN { &first } else { &url.path };
     let to = in_query(&format!("{}{path}", url.origin()));
-    let ties = hex(auth::ports::binding(&state, &url.authority));
+    let ties = hex::encode(auth::ports::binding(&state, &url.authority));
     let mut response = redirect(&settings.page(&format!("/ports/enter?to={to}&ties={ties}")));
     set_cookie(&mut response, &format!("{name}={state}; Max-Age={STATE_MAX_AGE}{rest}"));
     response
@@ -132,7 +132,7 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
     let settings = app.ports().ok_or_else(ErrorReply::not_found)?;
     let Query(EnterQuery { to, ties }) =
         Query::try_from_uri(&parts.uri).map_err(|_| ErrorReply::not_found())?;
-    let ties = read_hex(&ties).ok_or_else(ErrorReply::not_found)?;
+    let ties = hex::FromHex::from_hex(&ties).map_err(|_| ErrorReply::not_found())?;
     let to: Uri = to.parse().map_err(|_| ErrorReply::not_found())?;
     let (origin, target) = port_at(settings, &to).ok_or_else(ErrorReply::not_found)?;
     let session = Caller::by_session(app, &parts.headers);
@@ -190,12 +190,4 @@ pub async fn url_of_space(app: &App, space: Id<Space>, url: &str) -> Option<Stri
 
 fn is_state(text: &str) -> bool {
     text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-fn hex(bytes: [u8; 16]) -> String {
-    format!("{:032x}", u128::from_be_bytes(bytes))
-}
-
-fn read_hex(text: &str) -> Option<[u8; 16]> {
-    is_state(text).then(|| u128::from_str_radix(text, 16).ok()).flatten().map(u128::to_be_bytes)
 }

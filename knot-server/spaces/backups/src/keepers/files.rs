@@ -94,7 +94,7 @@ pub(super) fn rotten(repository: &Path) -> io::Result<Vec<String>> {
 }
 
 fn hash(content: &[u8]) -> String {
-    Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(content))
 }
 
 /// Deletes half-written objects, which the directory store names `OBJECT#NUMBER`. No write may be running.

@@ -62,5 +62,5 @@ pub(super) fn has_containerd_store(engine: &SystemInfo) -> bool {
 
 /// Returns a tag that stands for a full name.
 pub(super) fn tag(name: &str) -> String {
-    Sha256::digest(name).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(name).split_at(16).0)
 }

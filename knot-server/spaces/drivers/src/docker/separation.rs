@@ -177,9 +177,8 @@ fn rootless_namespace(version: &str, profile: &Profile, of_container: &str) -> S
         return format!("{}/networks/rootless-netns/rootless-netns", profile.run_root);
     }
     let hash = Sha256::digest(format!("{}/libpod", profile.graph_root));
-    let digits: Vec<_> = hash.iter().take(10).map(|byte| format!("{byte:02x}")).collect();
     let (directory, _) = of_container.rsplit_once('/').unwrap_or_default();
-    format!("{directory}/rootless-netns-{}", digits.concat())
+    format!("{directory}/rootless-netns-{}", hex::encode(hash.split_at(10).0))
 }
 
 #[cfg(test)]

@@ -186,7 +186,7 @@ async fn write(source: impl AsyncRead, partial: &mut Partial) -> Result<(File, S
             timeout(READ_TIMEOUT, source.read_buf(&mut buffer)).await.map_err(io::Error::from);
         if read.flatten().map_err(|error| Error::Source(with_causes(&error)))? == 0 {
             file.flush().await?;
-            return Ok((file, hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()));
+            return Ok((file, hex::encode(hash.finalize())));
         }
         partial.size += buffer.len() as u64;
         partial.arriving.fetch_add(buffer.len() as u64, Ordering::Relaxed);

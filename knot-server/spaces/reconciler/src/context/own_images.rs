@@ -40,8 +40,7 @@ pub(crate) fn is_built_for(image: &OwnImage, space: Id<Space>) -> bool {
 pub(crate) fn of_inputs(space: &Space, inputs: &[u8]) -> String {
     let key = Principal::of(space).key();
     let hash = Sha256::new().chain_update(key.as_bytes()).chain_update(inputs).finalize();
-    let digits: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{CACHE}{}", digits.get(..48).unwrap_or(&digits))
+    format!("{CACHE}{}", hex::encode(hash.split_at(24).0))
 }
 
 /// Removes the images of a deleted space. If that fails, a later sweep does it.

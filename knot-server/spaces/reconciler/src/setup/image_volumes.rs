@@ -38,7 +38,7 @@ pub(super) fn is_cache(path: &str) -> bool {
 /// Existing volumes have these names, so they can never change.
 fn name(service: &str, path: &str) -> String {
     let hash = Sha256::digest(format!("{service}\0{path}"));
-    let digits: String = hash.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex::encode(hash.split_at(4).0);
     let words = [service, path]
         .into_iter()
         .flat_map(|part| part.split(|c: char| !c.is_ascii_alphanumeric()));

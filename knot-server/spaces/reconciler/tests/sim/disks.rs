@@ -18,7 +18,7 @@ impl World {
     /// Gives each repository on a keeper a placeholder for its key file, unless it has that. Only `restic` reads the
     /// file, and a home needs half a CPU second to write a real one.
     pub(crate) fn omit_key_files(&self, keys: &KeeperSettings) {
-        let name = String::from_iter(Sha256::digest([]).iter().map(|byte| format!("{byte:02x}")));
+        let name = hex::encode(Sha256::digest([]));
         let pairs = SERVERS.into_iter().flat_map(|home| SERVERS.map(|keeper| (home, keeper)));
         for (home, keeper) in pairs.filter(|(home, keeper)| home != keeper) {
             for key in keys.keys.keys() {

@@ -25,9 +25,7 @@ const SCRIPT: &str = "install.sh";
 
 /// Returns the digest of some bytes, as registries spell it.
 pub(super) fn digest(bytes: &[u8]) -> String {
-    Sha256::digest(bytes)
-        .iter()
-        .fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+    format!("sha256:{}", hex::encode(Sha256::digest(bytes)))
 }
 
 /// Returns the Feature in a tar archive, with the archive's digest. This can take a second.
