@@ -13,9 +13,23 @@ use knot_protocol::{
     agent::credentials::{Reply, Token},
     wire::{self, MAX_AGENT_FRAME},
 };
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The first argument that selects this mode. The agent's socket and git's operation follow.
 pub const ARGUMENT: &str = "git-credential";
+
+/// The characters that are encoded in the path of a repository.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'/')
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'+')
+    .remove(b'@')
+    .remove(b'=')
+    .remove(b',')
+    .remove(b':');
 
 /// The beginning of the message about a token that the host has rejected.
 pub(crate) const REJECTED: &str = "the git host has rejected the token";
@@ -79,14 +93,8 @@ fn address(input: &str) -> Option<String> {
     // git has decoded both parts. No character may move the border between them.
     let is_in_host = |c: char| c.is_ascii_alphanumeric() || ".-_:[]".contains(c);
     let host = attribute(input, "host").filter(|host| host.chars().all(is_in_host))?;
-    let mut url = format!("{protocol}://{host}/");
-    for byte in attribute(input, "path")?.bytes() {
-        match byte.is_ascii_alphanumeric() || b"/-._~+@=,:".contains(&byte) {
-            true => url.push(char::from(byte)),
-            false => url += &format!("%{byte:02X}"),
-        }
-    }
-    Some(url)
+    let path = utf8_percent_encode(attribute(input, "path")?, ENCODED);
+    Some(format!("{protocol}://{host}/{path}"))
 }
 
 fn ask(socket: &OsStr, url: &str) -> Result<Token, String> {

@@ -3,9 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use knot_input::address::{HostPort, origin};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 /// Maximum length of an address, in bytes.
 const MAX_LENGTH: usize = 8 << 10;
+/// The characters of ASCII that cannot be seen.
+const INVISIBLE: &AsciiSet = &CONTROLS.add(b' ');
 
 /// An `http` or `https` address without a user name. It has only visible ASCII characters, so it can neither
 /// control a terminal nor add a line to a request.
@@ -31,11 +34,8 @@ impl Link {
         if !authority.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(invalid());
         }
-        let encode = |byte: u8| match byte.is_ascii_graphic() {
-            true => char::from(byte).to_string(),
-            false => format!("%{byte:02X}"),
-        };
-        let rest: String = rest.strip_prefix('/').unwrap_or(rest).bytes().map(encode).collect();
+        let rest =
+            utf8_percent_encode(rest.strip_prefix('/').unwrap_or(rest), INVISIBLE).to_string();
         if authority.len() + rest.len() > MAX_LENGTH {
             return Err(format!("invalid address: it has more than {MAX_LENGTH} characters"));
         }

@@ -3,6 +3,8 @@
 //! The classic builder has one context, and would download outside the space's network. So the files become an
 //! image, from which the build copies them.
 
+use percent_encoding::percent_decode_str;
+
 use super::writer::{escaped, json};
 use crate::{checkout::join, report::quote};
 
@@ -126,17 +128,8 @@ fn from_scratch(keyword: &str, source: &str, destination: &str) -> String {
 /// Returns the name that BuildKit gives to a download, without wildcards. `address` has no scheme.
 fn file_name(address: &str) -> String {
     let address = address.split('?').next().unwrap_or_default();
-    let mut parts = address.split_once('/').unwrap_or_default().1.split('%');
-    let mut path = Vec::from(parts.next().unwrap_or_default());
-    for part in parts {
-        let decoded = part.split_at_checked(2);
-        let decoded =
-            decoded.and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)));
-        let (byte, rest) = decoded.unwrap_or((b'%', part));
-        path.push(byte);
-        path.extend_from_slice(rest.as_bytes());
-    }
-    let path = join("", &String::from_utf8_lossy(&path));
+    let (_, path) = address.split_once('/').unwrap_or_default();
+    let path = join("", &percent_decode_str(path).decode_utf8_lossy());
     let name = path.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("__unnamed__");
     name.replace(|c: char| c.is_control() || r"*?[\".contains(c), "_")
 }

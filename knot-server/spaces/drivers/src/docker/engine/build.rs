@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use knot_core::{agent::workspace::Lines, clock::Timestamp};
 use knot_engine::{BuildSpec, MilliCpus, Progress};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Client, EngineResult, Failure, flavour::Flavour, protocol};
 
@@ -53,7 +54,7 @@ impl Client {
         // Podman ignores the name in `networkmode`, and would use the host's network.
         let namespace = (self.flavour == Flavour::Podman && network != "host").then(|| {
             let json = serde_json::json!([{"Name": "network", "Path": network}]).to_string();
-            json.bytes().fold("&nsoptions=".to_owned(), |query, byte| format!("{query}%{byte:02X}"))
+            format!("&nsoptions={}", utf8_percent_encode(&json, NON_ALPHANUMERIC))
         });
         let (version, further) =
             (self.about.api, String::from_iter(memory.into_iter().chain(namespace)));
