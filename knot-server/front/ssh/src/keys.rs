@@ -3,6 +3,7 @@
 
 use std::{net::IpAddr, time::Duration};
 
+use ipnet::IpNet;
 use knot_core::clock::Timestamp;
 use knot_ssh::Permissions;
 use russh::keys::{
@@ -163,24 +164,12 @@ pub(super) fn check_certificate(
 
 /// Whether `net`, an address or a network as `address/bits`, contains an address.
 fn contains(net: &str, address: IpAddr) -> bool {
-    let (first, bits) =
-        net.split_once('/').map_or((net, None), |(first, bits)| (first, Some(bits)));
-    let (Ok(first), bits) = (first.parse::<IpAddr>(), bits.map(str::parse::<u32>)) else {
-        return false;
+    let ip = |text: &str| text.parse().ok().map(|ip: IpAddr| ip.to_canonical());
+    let network = || match net.split_once('/') {
+        Some((first, bits)) => IpNet::new(ip(first)?, bits.parse().ok()?).ok(),
+        None => ip(net).map(IpNet::from),
     };
-    let (first, address, length) = match (first.to_canonical(), address.to_canonical()) {
-        (IpAddr::V4(first), IpAddr::V4(address)) => {
-            (u128::from(first.to_bits()) << 96, u128::from(address.to_bits()) << 96, 32)
-        }
-        (IpAddr::V6(first), IpAddr::V6(address)) => (first.to_bits(), address.to_bits(), 128),
-        _ => return false,
-    };
-    match bits {
-        None => first == address,
-        Some(Ok(0)) => true,
-        Some(Ok(bits)) if bits <= length => (first ^ address) >> (128 - bits) == 0,
-        Some(_) => false,
-    }
+    network().is_some_and(|network| network.contains(&address.to_canonical()))
 }
 
 #[cfg(test)]

@@ -8,36 +8,17 @@ use std::{
 };
 
 use axum::http::HeaderMap;
+use ipnet::IpNet;
 
 /// An IP network, such as `10.0.0.0/8`, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Network {
-    address: IpAddr,
-    /// The number of leading bits that all addresses of the network share.
-    prefix: u8,
-}
+pub struct Network(IpNet);
 
 impl Network {
     /// Returns whether the network contains an address.
     pub fn contains(&self, address: IpAddr) -> bool {
-        let address = address.to_canonical();
-        let difference = left_aligned(self.address) ^ left_aligned(address);
-        self.address.is_ipv4() == address.is_ipv4()
-            && difference.leading_zeros() >= u32::from(self.prefix)
+        self.0.contains(&address.to_canonical())
     }
-}
-
-/// Returns the bits of an address, with those of IPv4 in front.
-fn left_aligned(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
-        IpAddr::V6(address) => address.to_bits(),
-    }
-}
-
-/// Returns the length of an address in bits.
-fn width(address: IpAddr) -> u8 {
-    if address.is_ipv4() { 32 } else { 128 }
 }
 
 /// The text is neither an address nor a network.
@@ -50,28 +31,26 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, ParseNetworkError> {
         let parse = || {
-            let (written, prefix): (IpAddr, u8) = match text.split_once('/') {
-                Some((address, prefix)) => (parse_ip(address)?, prefix.parse().ok()?),
-                None => parse_ip(text).map(|address| (address, width(address)))?,
+            let written = match text.split_once('/') {
+                Some((ip, prefix)) => IpNet::new(parse_ip(ip)?, prefix.parse().ok()?).ok()?,
+                None => parse_ip(text)?.into(),
             };
             // Clients are compared as IPv4 addresses, so `::ffff:10.0.0.1` must become one too.
-            let plain = written.to_canonical();
-            let shorter = prefix.checked_sub(width(written) - width(plain));
-            let (address, prefix) = shorter.map_or((written, prefix), |prefix| (plain, prefix));
-            (prefix <= width(address)).then_some(Self { address, prefix })
+            match (written.addr(), written.prefix_len()) {
+                (IpAddr::V6(ip), prefix @ 96..) if ip.to_ipv4_mapped().is_some() => {
+                    IpNet::new(ip.to_canonical(), prefix - 96).ok()
+                }
+                _ => Some(written),
+            }
         };
-        parse().ok_or_else(|| ParseNetworkError(text.to_owned()))
+        parse().map(Self).ok_or_else(|| ParseNetworkError(text.to_owned()))
     }
 }
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { address, prefix } = *self;
-        if prefix == width(address) {
-            write!(f, "{address}")
-        } else {
-            write!(f, "{address}/{prefix}")
-        }
+        let is_single = self.0.prefix_len() == self.0.max_prefix_len();
+        if is_single { write!(f, "{}", self.0.addr()) } else { write!(f, "{}", self.0) }
     }
 }
 
