@@ -47,32 +47,12 @@ fn mode(mode: u32) -> String {
     text
 }
 
+/// Like `ls`, shows the number of seconds for a time beyond the calendar.
 fn when(time: i64, now: i64) -> String {
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let (year, month, day) = date(time.div_euclid(86_400));
-    let month = usize::try_from(month).ok().and_then(|month| MONTHS.get(month.wrapping_sub(1)));
-    let month = month.copied().unwrap_or("???");
-    if (now - RECENT + 1..=now).contains(&time) {
-        let second = time.rem_euclid(86_400);
-        format!("{month} {day:2} {:02}:{:02}", second / 3_600, second % 3_600 / 60)
-    } else {
-        format!("{month} {day:2}  {year}")
-    }
-}
-
-/// Converts days since 1970 to year, month and day (Gregorian). Years start in March here, so that
-/// a leap day is the last day of its year.
-fn date(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let of_era = days.rem_euclid(146_097);
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    (year + era * 400 + i64::from(month <= 2), month, day)
+    let is_recent = (now - RECENT + 1..=now).contains(&time);
+    let format = if is_recent { "%b %e %H:%M" } else { "%b %e  %Y" };
+    let known = jiff::Timestamp::from_second(time);
+    known.map_or_else(|_| time.to_string(), |known| known.strftime(format).to_string())
 }
 
 #[cfg(test)]
@@ -86,14 +66,15 @@ mod tests {
         assert_eq!(mode(0o104_755), "-rwsr-xr-x");
         assert_eq!(mode(0o120_777), "lrwxrwxrwx");
         for (day, expected) in [
-            (0, (1970, 1, 1)),
-            (11_016, (2000, 2, 29)),
-            (11_017, (2000, 3, 1)),
-            (20_453, (2025, 12, 31)),
-            (20_454, (2026, 1, 1)),
+            (0, "Jan  1  1970"),
+            (11_016, "Feb 29  2000"),
+            (11_017, "Mar  1  2000"),
+            (20_453, "Dec 31  2025"),
+            (20_454, "Jan  1  2026"),
         ] {
-            assert_eq!(date(day), expected, "{day}");
+            assert_eq!(when(day * 86_400, 1_800_000_000), expected, "{day}");
         }
+        assert_eq!(when(i64::MAX, 0), i64::MAX.to_string());
         assert_eq!(when(0, 1_000), "Jan  1 00:00");
         assert_eq!(when(951_782_400, 1_800_000_000), "Feb 29  2000");
     }

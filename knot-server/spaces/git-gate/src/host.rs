@@ -313,11 +313,10 @@ pub(super) fn check(response: Response, expected: &str) -> Result<Response, Refu
     ))
 }
 
-/// Returns whether a header holds a number of seconds, or has the form of HTTP's dates.
+/// Returns whether a header holds a number of seconds, or a date.
 fn is_time(value: &HeaderValue) -> bool {
     let text = value.to_str().unwrap_or_default();
-    let is_date = text.split(' ').map(str::len).eq([4, 2, 3, 4, 8, 3]) && text.ends_with(" GMT");
-    is_date || text.parse::<u32>().is_ok()
+    httpdate::parse_http_date(text).is_ok() || text.parse::<u32>().is_ok()
 }
 
 /// Reads a small body.
