@@ -316,7 +316,7 @@ impl Dialler {
         };
         let ended = tokio::select! {
             ended = welcomes => ended,
-            closed = guard.link.serve(&self.sessions, peer, false) => Err(closed.into()),
+            closed = guard.link.serve(&self.sessions, false) => Err(closed.into()),
             ended = reports => ended,
             () = liveness::silence(&connection.0) => {
                 Err(Error::NoReply(connection.0.remote_address()))
@@ -349,12 +349,7 @@ impl Dialler {
             (Err(error), None) => return Err(error.into()),
         };
         let key = tls::key_of(&connection.0).ok_or(Error::Closed)?;
-        let peer = Peer {
-            id: server.id,
-            key,
-            process: welcome.process,
-            protocol: welcome.protocol.newest,
-        };
+        let peer = Peer { id: server.id, key, process: welcome.process };
         self.server_links.close_outdated(server.id, &welcome);
         self.apply_config(welcome.monitor).await;
         self.notify(Event::Listed(server.id, welcome.servers)).await;

@@ -9,7 +9,6 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 use knot_protocol::{
     agent::Welcome,
     net::{KeyFingerprint, liveness},
-    version::Protocols,
 };
 use parking_lot::Mutex;
 use quinn::{Connection, VarInt};
@@ -50,8 +49,6 @@ pub(crate) struct Peer {
     pub(crate) id: Uuid,
     pub(crate) key: KeyFingerprint,
     pub(crate) process: Option<Uuid>,
-    /// The newest protocol number that it supports.
-    pub(crate) protocol: u32,
 }
 
 /// Keeps a connection in [`ServerLinks`], and removes it when dropped.
@@ -97,7 +94,7 @@ impl ServerLinks {
             };
             tokio::select! {
                 () = unused => {}
-                _ = link.serve(&sessions, peer, true) => {}
+                _ = link.serve(&sessions, true) => {}
             }
             inner.retired.lock().retain(|(_, other)| other.stable_id() != owner.0.stable_id());
             drop(owner);
@@ -128,14 +125,9 @@ impl OpenLink {
     pub(crate) async fn serve(
         &self,
         sessions: &Sessions,
-        peer: Peer,
         is_retired: bool,
     ) -> quinn::ConnectionError {
-        // An older server sends many keep-alives itself, and would never read the questions.
-        let must_ask = || {
-            peer.protocol >= Protocols::AGENT_WITH_LANES
-                && (is_retired || !self.sessions.is_empty())
-        };
+        let must_ask = || is_retired || !self.sessions.is_empty();
         loop {
             let streams = tokio::select! {
                 accepted = self.connection.accept_bi() => match accepted {

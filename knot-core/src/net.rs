@@ -24,6 +24,7 @@ mod maintenance;
 mod observer_grants;
 pub(crate) mod observers;
 mod origin;
+mod outdated;
 mod own_keys;
 mod packet_size;
 mod peer;
@@ -46,7 +47,9 @@ mod tables;
 
 pub use addresses::server_addresses;
 #[cfg_attr(doc, cfg_attr(not(knot_model), doc(hidden)))]
-pub use agents::{AgentPresence, AgentRoute, AgentSession, AgentStream, Agents, OpenError};
+pub use agents::{
+    AgentPresence, AgentRoute, AgentSession, AgentStream, Agents, OpenError, RefusedAgent,
+};
 pub use app_streams::{AppStream, OpenStreamError};
 pub use catch_up::CatchUpError;
 pub use dial::ConnectError;

@@ -63,7 +63,12 @@ pub use self::{
         TerminalCreator, TerminalInfo, ToTerminal,
     },
 };
-use crate::{clock::Timestamp, generation::Generation, net::KeyFingerprint, version::Protocols};
+use crate::{
+    clock::Timestamp,
+    generation::Generation,
+    net::KeyFingerprint,
+    version::{self, OLDEST_RELEASE, Protocols},
+};
 
 /// ALPN protocol name of an agent's connection.
 pub const ALPN: &[u8] = b"knot-agent/1";
@@ -309,11 +314,20 @@ pub struct Hello {
     pub space: Uuid,
     /// Generation that the agent was started for.
     pub generation: Generation,
-    /// Version of the agent. For display only.
+    /// Version of the agent.
     pub version: String,
     /// Protocol numbers that the agent supports.
     #[serde(default)]
     pub protocol: Protocols,
+}
+
+impl Hello {
+    /// Returns whether a server of this version can work with the agent.
+    pub fn is_supported(&self) -> bool {
+        Protocols::AGENT.common(self.protocol).is_some_and(|common| {
+            common > Protocols::AGENT.oldest || !version::predates(&self.version, OLDEST_RELEASE)
+        })
+    }
 }
 
 /// Reply to [`Hello`], sent again whenever its content changes.

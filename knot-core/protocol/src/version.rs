@@ -1,11 +1,23 @@
 //! Protocol numbers, which both sides of a connection state in their first frame.
 //!
-//! The number rises with each release that adds a message or a field. A program sends nothing that
-//! is newer than the number that it has in common with the other side.
+//! The numbers rise with each release. A program sends nothing that is newer than the number that it
+//! has in common with the other side.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+/// The oldest release whose servers and agents this version works with, as its major and minor number.
+///
+/// Some earlier releases have its protocol numbers, so only their versions tell them from it.
+pub const OLDEST_RELEASE: [u64; 2] = [0, 4];
+
+/// Returns whether a version comes before a release, given by its major and minor number. An unreadable version
+/// counts as a new one.
+pub fn predates(version: &str, release: [u64; 2]) -> bool {
+    let mut numbers = version.split('.').map_while(|number| number.parse::<u64>().ok());
+    numbers.next().zip(numbers.next()).is_some_and(|(major, minor)| [major, minor] < release)
+}
 
 /// The protocol numbers that a program supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,12 +30,9 @@ pub struct Protocols {
 
 impl Protocols {
     /// The numbers that this version supports between servers.
-    pub const PEER: Self = Self { oldest: 1, newest: 2 };
+    pub const PEER: Self = Self { oldest: 2, newest: 3 };
     /// The numbers that this version supports between a server and an agent.
-    pub const AGENT: Self = Self { oldest: 1, newest: 4 };
-
-    /// The first number of [`Self::AGENT`] with lanes, and with datagrams that ask for an acknowledgement.
-    pub const AGENT_WITH_LANES: u32 = 3;
+    pub const AGENT: Self = Self { oldest: 4, newest: 5 };
 
     /// Returns the highest number that both sides support.
     pub fn common(self, other: Self) -> Option<u32> {

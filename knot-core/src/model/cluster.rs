@@ -14,6 +14,7 @@ use crate::{
     id::Id,
     schema::{FieldValue, Scalar},
     sealing::{Sealed, SealingKey, Wrapped},
+    version,
 };
 
 crate::entity! {
@@ -216,8 +217,12 @@ impl ServerStatus {
     /// Returns whether the server runs a version before a release, given by its major and minor number.
     /// An unreadable version counts as a new one.
     pub fn predates(&self, release: [u64; 2]) -> bool {
-        let mut numbers = self.version.split('.').map_while(|number| number.parse::<u64>().ok());
-        numbers.next().zip(numbers.next()).is_some_and(|(major, minor)| [major, minor] < release)
+        version::predates(&self.version, release)
+    }
+
+    /// Returns whether the server runs a version to which this one does not link.
+    pub fn is_outdated(&self) -> bool {
+        self.predates(version::OLDEST_RELEASE)
     }
 
     /// Returns whether two servers use the same engine for a platform.

@@ -16,6 +16,7 @@ use super::{
     keys::KeyFingerprint,
     links::PeerLinks,
     lookup::{Lookup, host_name, resolve},
+    outdated,
 };
 use crate::{
     agent::ServerAddress,
@@ -53,13 +54,14 @@ pub async fn server_addresses(replica: &Replica) -> Vec<ServerAddress> {
     servers
 }
 
-/// Returns the members, this server first. It listens on `listen`. DNS delays this only briefly.
+/// Returns the members that are not too old, this server first. It listens on `listen`. DNS delays this only briefly.
 pub(super) async fn members(
     replica: &Replica,
     links: &PeerLinks,
     listen: SocketAddr,
 ) -> Vec<Member> {
-    let servers = with_keys(replica);
+    let mut servers = with_keys(replica);
+    servers.retain(|server| !outdated::is_refused(replica, links, ServerId(server.id().uuid())));
     let lookups = Vec::from_iter(servers.iter().map(|server| Lookup::start(&server.quic)));
     let mut all = Vec::new();
     for (server, lookup) in servers.iter().zip(lookups) {
@@ -167,7 +169,7 @@ fn with_keys(replica: &Replica) -> Vec<Doc<Server>> {
     replica.list::<Server>().into_iter().filter(|server| !server.accepted().is_empty()).collect()
 }
 
-/// Puts the address that most agents reach first. The networks of containers have only IPv4, as have servers of 0.2.0.
+/// Puts the address that most agents reach first. The networks of containers have only IPv4.
 fn rank(address: &SocketAddr) -> (bool, bool, bool) {
     let is_link_local = matches!(address, SocketAddr::V6(one) if one.ip().is_unicast_link_local());
     (is_link_local, address.ip().is_loopback(), address.is_ipv6())

@@ -3,6 +3,7 @@
 
 mod connections;
 mod monitor;
+mod refused;
 mod relay;
 mod serve;
 mod session;
@@ -18,13 +19,13 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-pub use self::session::AgentSession;
 use self::{
     connections::{Connections, Linked},
     relay::UsedRelays,
 };
+pub use self::{refused::RefusedAgent, session::AgentSession};
 use super::{
-    addresses::Member, app_streams::AppStreams, lanes::Budget, links::PeerLinks,
+    addresses::Member, app_streams::AppStreams, lanes::Budget, links::PeerLinks, outdated,
     routes::RoutedStream,
 };
 use crate::{
@@ -33,6 +34,7 @@ use crate::{
     id::{DocId, Id, ServerId},
     model::Space,
     replica::Replica,
+    version::Protocols,
 };
 
 /// Time limit for opening a stream to the next hop.
@@ -48,10 +50,8 @@ pub struct AgentPresence {
     /// Latest report of the agent to this server; `None` before the first one.
     pub report: Option<Report>,
     /// Whether the server is draining. Other routes to the agent are then preferred.
-    #[serde(default)]
     pub draining: bool,
     /// The newest protocol number that the agent supports.
-    #[serde(default)]
     pub protocol: u32,
 }
 
@@ -234,7 +234,9 @@ impl Agents {
         let holders = self.holders(space);
         // Only linked servers send presence. Of the others, the home is most likely to have the agent.
         let home = self.replica.get(Id::<Space>::from_uuid(space)).map(|one| one.placement.server);
-        let home = home.filter(|home| !self.links.is_linked(*home));
+        let home = home.filter(|home| {
+            !self.links.is_linked(*home) && !outdated::is_refused(&self.replica, &self.links, *home)
+        });
         let mut failed = None;
         for server in holders.into_iter().chain(home) {
             match timeout(OPEN_TIMEOUT, relay::open(&self.links, server, space)).await {
@@ -274,6 +276,8 @@ impl Agents {
         let mut holders = self.replica.presence::<AgentPresence>(subject(space));
         let term = self.term(space);
         holders.retain(|(server, agent)| *server != me && agent.generation.term >= term);
+        // Another server may admit agents that are too old for this one.
+        holders.retain(|(_, agent)| agent.protocol >= Protocols::AGENT.oldest);
         holders.sort_by_key(|(_, agent)| (std::cmp::Reverse(agent.generation), agent.draining));
         holders.into_iter().map(|(server, _)| server).collect()
     }

@@ -17,6 +17,7 @@ use super::{
     links::PeerLinks,
     locate,
     maintenance::{self, RotationError},
+    outdated,
     routes::RoutedStream,
     shared::{ClusterStatus, Shared, Terms},
 };
@@ -94,6 +95,10 @@ impl Net {
         &self,
         server: ServerId,
     ) -> Result<RoutedStream, OpenStreamError> {
+        // Another server may still link to it, and would forward the stream.
+        if outdated::is_refused(&self.shared.replica, &self.shared.links, server) {
+            return Err(OpenStreamError::NotLinked);
+        }
         app_streams::open(&self.shared.links, server).await
     }
 

@@ -16,7 +16,7 @@ use super::{
     key_registry::Accepted,
     link,
     links::{Link, SecondRun, Unused},
-    liveness, maintenance,
+    liveness, maintenance, outdated,
     peer::{self, CLOSE_DUPLICATE, CLOSE_REFUSED, Hello},
     replaced,
     shared::Shared,
@@ -73,19 +73,31 @@ pub(super) async fn start_link(
     established: peer::Established,
     dialler: ServerId,
 ) {
-    let Some(established) = replaced::admit(shared, &connection, established).await else { return };
+    let Some(mut established) = replaced::admit(shared, &connection, established).await else {
+        return;
+    };
     let id = established.hello.server;
+    let was_upgraded = match outdated::admit(&shared.replica, &mut established).await {
+        Ok(was_upgraded) => was_upgraded,
+        Err(error) => {
+            if shared.links.record_refused_run(&established.hello, None) {
+                tracing::warn!(peer = %id, %error, "refused a link");
+            }
+            return error.close(&connection);
+        }
+    };
     if let Err(error) = reject_second_run(shared, &established.hello, &connection).await {
         return error.close(&connection);
     }
     shared.replica.compare_clock(id, established.hello.now);
     let (hello, lost) = (established.hello.clone(), CancellationToken::new());
-    let link = Link { hello, connection: connection.clone(), dialler, lost };
+    let link = Link { hello, connection: connection.clone(), dialler, was_upgraded, lost };
     if shared.links.insert(link) == Err(Unused) {
         return connection.close(CLOSE_DUPLICATE, b"another link exists");
     }
-    // A restore may have become known during the wait above.
+    // A restore or an old version may have become known during the wait above.
     replaced::follow(shared, id);
+    outdated::follow(&shared.replica, &shared.links, id);
     tracing::info!(peer = %id, "peer connected");
     shared.refused_by.send_if_modified(|peers| peers.remove(&id));
     maintenance::record_accepted_keys(shared, id, &established.hello.accepts);

@@ -24,7 +24,7 @@ use tokio::{
 use super::{
     app_streams::AppStream,
     catch_up::send_inventory,
-    liveness, locate,
+    liveness, locate, outdated,
     peer::{
         self, CLOSE_REFUSED, Error, Established, HANDSHAKE_TIMEOUT, Hello, LinkSignal, Open,
         Standing,
@@ -99,10 +99,7 @@ pub(super) async fn run(
                 end.unwrap_or_else(|error| End::Closed(Err(error)))
             }
             result = receive_datagrams(&connection, peer, &link, &shared.swim) => End::Closed(result),
-            () = liveness::silence(&connection) => match hello.survives_pauses() {
-                true => End::Silence,
-                false => End::Closed(Err(Error::Silent)),
-            },
+            () = liveness::silence(&connection) => End::Silence,
         };
         let is_suspended = matches!(end, End::Silence) && shared.links.suspend(peer, &connection);
         link.close().await;
@@ -246,8 +243,12 @@ async fn serve_stream(
         Open::Keys => reply(send, shared.key_registry.keys_of(peer)).await,
         Open::Enrol(request) => reply(send, shared.enrolling.register(request).await).await,
         Open::Application { origin, from } => {
-            // The server that forwards a stream may not know yet that its sender was removed.
-            if from.is_none_or(|from| !shared.key_registry.keys_of(from).is_empty()) {
+            // The server that forwards a stream may not know yet that its sender was removed, or may link to older ones.
+            let is_accepted = |from| {
+                !shared.key_registry.keys_of(from).is_empty()
+                    && !outdated::is_refused(&shared.replica, &shared.links, from)
+            };
+            if from.is_none_or(is_accepted) {
                 let peer = from.unwrap_or(peer);
                 shared.app_streams.put(AppStream { peer, origin, send, receive });
             }

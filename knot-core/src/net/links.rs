@@ -75,6 +75,8 @@ pub(super) struct Link {
     /// Server that dialled. If two peers dial each other at once, both keep the connection that the
     /// server with the lower id dialled.
     pub(super) dialler: ServerId,
+    /// Whether the peer has shown that it is no longer as old as its status here says.
+    pub(super) was_upgraded: bool,
     /// Cancelled when the connection falls silent or ends.
     pub(super) lost: CancellationToken,
 }

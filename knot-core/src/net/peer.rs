@@ -49,7 +49,7 @@ pub(super) struct Hello {
     pub(super) accepts: Vec<KeyFingerprint>,
     /// The sender's clock, to notice clock skew.
     pub(super) now: Timestamp,
-    #[serde(default = "before_protocols")]
+    #[serde(default)]
     pub(super) protocol: Protocols,
     /// The restore from which the sender's disk stems.
     #[serde(default)]
@@ -59,18 +59,7 @@ pub(super) struct Hello {
     pub(super) your_restore: RestoreNumber,
 }
 
-/// Returns the numbers of release `0fe145f`, which states none. Its documents have other fields, so it
-/// must not link to a server that has migrated.
-fn before_protocols() -> Protocols {
-    Protocols { oldest: 0, newest: 0 }
-}
-
 impl Hello {
-    /// Returns whether the sender keeps its connection during a pause, and knows [`LinkSignal`].
-    pub(super) fn survives_pauses(&self) -> bool {
-        self.protocol.newest >= 2
-    }
-
     /// Returns an error if this server and the sender have no protocol in common.
     fn check_protocol(&self) -> Result<(), Error> {
         let (ours, theirs) = (Protocols::PEER, self.protocol);
@@ -166,6 +155,8 @@ pub(super) enum Error {
     SecondRun(String),
     #[error("one server speaks protocols {ours}, the other {theirs}: upgrade the older one")]
     Protocol { ours: Protocols, theirs: Protocols },
+    #[error("one server runs version {0}, which is too old for the other: upgrade it")]
+    Outdated(String),
     #[error(transparent)]
     Wire(#[from] wire::Error),
 }

@@ -27,6 +27,7 @@ use super::{
     links::PeerLinks,
     maintenance,
     observers::{ObserverGrant, Observers},
+    outdated,
     own_keys::OwnKeys,
     peer::CLOSE_STOPPING,
     removed_servers, replaced,
@@ -234,6 +235,7 @@ async fn follow(shared: Shared, accepts_agents: bool) {
         }
         if subject.kind == Server::KIND {
             replaced::follow(&shared, ServerId(subject.uuid));
+            outdated::follow(&shared.replica, &shared.links, ServerId(subject.uuid));
             shared.swim.set_members(dial_peers(&shared, &mut diallers)).await;
         }
     }

@@ -15,6 +15,7 @@ pub(crate) mod fixture;
 mod joining;
 mod keys;
 mod links;
+mod outdated;
 mod removal;
 mod secrets;
 mod strangers;

@@ -5,8 +5,6 @@ mod fixture;
 mod generated;
 mod grace;
 mod grants;
-mod old_frames;
-mod old_server;
 mod patches;
 mod schedules;
 mod starts;

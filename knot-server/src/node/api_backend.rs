@@ -14,7 +14,7 @@ use knot_core::{
     generation::Generation,
     id::{Author, Id, ServerId},
     model::{EngineNode, ObservedState, Space, SpaceStatus, User},
-    net::{AgentRoute, AgentSession, OpenError, OpenStreamError},
+    net::{AgentRoute, AgentSession, OpenError, OpenStreamError, RefusedAgent},
     replica::CausalityToken,
 };
 use knot_engine::Platform;
@@ -270,7 +270,9 @@ impl Agents {
         if home != replica.me() && !self.node.net.links().is_reachable(home) {
             Absence::Lasting(because("this server cannot reach its home: try another server"))
         } else if status.agent_missing {
-            Absence::Lasting(because(missing_agent(&status)))
+            let is_refused =
+                RefusedAgent { generation: status.generation }.is_reported(replica, id);
+            Absence::Lasting(because(missing_agent(&status, is_refused)))
         } else if is_starting {
             Absence::Brief(because("it is starting: try again in a moment"))
         } else {

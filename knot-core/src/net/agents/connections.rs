@@ -22,8 +22,6 @@ const MAX_CONNECTIONS: usize = 8;
 pub(super) struct Linked {
     pub(super) generation: Generation,
     pub(super) connection: Connection,
-    /// The newest protocol number that the agent supports.
-    pub(super) protocol: u32,
     /// The presence, with the latest report on this connection.
     pub(super) presence: watch::Receiver<AgentPresence>,
     /// Cancelled when the connection is retired.

@@ -9,8 +9,8 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
-    AgentPresence, AgentStream, Agents, OPEN_TIMEOUT, connections::Linked, monitor::monitor_config,
-    subject,
+    AgentPresence, AgentStream, Agents, OPEN_TIMEOUT, RefusedAgent, connections::Linked,
+    monitor::monitor_config, subject,
 };
 use crate::{
     agent::{Hello, Report, Welcome},
@@ -50,7 +50,6 @@ impl Agents {
         let link = Linked {
             generation,
             connection: connection.clone(),
-            protocol,
             presence: presence.subscribe(),
             lost: lost.clone(),
         };
@@ -101,10 +100,15 @@ impl Agents {
         if (hello.space, hello.generation) != (space, generation) {
             return None;
         }
-        if Protocols::AGENT.common(hello.protocol).is_none() {
-            tracing::warn!(%space, protocols = %hello.protocol, "unsupported agent: restart its space");
+        let (id, refused) = (Id::from_uuid(space), RefusedAgent { generation });
+        if !hello.is_supported() {
+            if RefusedAgent::own(&self.replica, id) != Some(refused) {
+                tracing::warn!(%space, protocols = %hello.protocol, "unsupported agent: restart its space");
+                refused.report(&self.replica, id).await.ok();
+            }
             return None;
         }
+        RefusedAgent::withdraw(&self.replica, id).await;
         let welcome = self.current_welcome(space);
         wire::write_frame(&mut send, &welcome, MAX_AGENT_FRAME).await.ok()?;
         Some((hello.protocol.newest, welcome, send, receive))

@@ -6,14 +6,13 @@ use quinn::Connection;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{AgentPresence, Agents, OpenError, relay, subject};
+use super::{Agents, OpenError, relay};
 use crate::{
     id::ServerId,
     net::{
         lanes::{self, Budget, Opening, Receiver, Sender, Streams},
         links::PeerLinks,
     },
-    version::Protocols,
     wire::{MAX_AGENT_FRAME, write_frame},
 };
 
@@ -57,8 +56,7 @@ impl Agents {
     /// The agent could not be reached.
     pub async fn open_session(&self, space: Uuid) -> Result<AgentSession, OpenError> {
         let (mut stream, relay) = self.open_any(space).await?;
-        let hop =
-            self.hop(space, relay).filter(|(_, protocol)| *protocol >= Protocols::AGENT_WITH_LANES);
+        let hop = self.hop(space, relay);
         let id = Uuid::new_v4();
         if hop.is_some() {
             let written =
@@ -66,7 +64,7 @@ impl Agents {
             written.map_err(io::Error::other)?;
         }
         let (send, receive) = lanes::wrap((stream.send, stream.receive));
-        if let Some((hop, _)) = hop {
+        if let Some(hop) = hop {
             lanes::steer(&send, id, &self.budget, move |lane| {
                 hop.clone().open(space, Opening::Lane(lane))
             });
@@ -79,13 +77,11 @@ impl Agents {
         &self.budget
     }
 
-    /// Returns the first hop to an agent, and the agent's protocol number.
-    fn hop(&self, space: Uuid, relay: Option<ServerId>) -> Option<(Hop, u32)> {
+    /// Returns the first hop to an agent, unless the relay is not known to have the agent.
+    fn hop(&self, space: Uuid, relay: Option<ServerId>) -> Option<Hop> {
         let Some(relay) = relay else {
-            return self.current(space).map(|link| (Hop::Direct(link.connection), link.protocol));
+            return self.current(space).map(|link| Hop::Direct(link.connection));
         };
-        let holders = self.replica.presence::<AgentPresence>(subject(space));
-        let (_, agent) = holders.into_iter().find(|(server, _)| *server == relay)?;
-        Some((Hop::Relay(self.links.clone(), relay), agent.protocol))
+        self.holders(space).contains(&relay).then(|| Hop::Relay(self.links.clone(), relay))
     }
 }

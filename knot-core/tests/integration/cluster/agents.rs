@@ -9,10 +9,11 @@ use knot_core::{
     id::Id,
     model::{ObservedState, Placement, Space, SpaceStatus},
     net::{
-        AgentRoute, KeyPair,
+        AgentRoute, KeyPair, RefusedAgent,
         tls::{self, Accept, KeyStatus},
     },
     schema::Edit,
+    version::Protocols,
     wire::{self, MAX_AGENT_FRAME, MAX_UNAUTHENTICATED_FRAME},
 };
 use quinn::{Connection, ConnectionError, RecvStream, SendStream};
@@ -73,7 +74,7 @@ impl SpaceFixture {
             space: self.id.uuid(),
             generation: self.generation,
             version,
-            protocol: Default::default(),
+            protocol: Protocols::AGENT,
         }
     }
 
@@ -179,6 +180,35 @@ async fn an_agent_registers_its_key_through_any_server_and_connects() {
         session_through(node, &space, &link).await;
     }
     session_through(&other, &space, &link).await;
+}
+
+#[tokio::test]
+async fn an_agent_of_0_3_is_refused_and_reported_and_one_of_0_4_is_admitted() {
+    let [home, other] = cluster().await;
+    let mut space = SpaceFixture::at(&home).await;
+    let hello = |space: &SpaceFixture, version: &str| Hello {
+        version: version.to_owned(),
+        protocol: Protocols { oldest: 1, newest: 4 },
+        ..space.hello()
+    };
+    let (key, old) = (KeyPair::generate().unwrap(), RefusedAgent { generation: space.generation });
+    space.enrol(&home, &key).await;
+    eventually("the other server learns of the refusal", || async {
+        assert!(connect_agent(&key, &home, hello(&space, "0.3.0")).await.is_err());
+        old.is_reported(&other.replica, space.id).then_some(())
+    })
+    .await;
+    assert!(home.net.agents().spaces().is_empty());
+
+    space.begin(&home, 2).await;
+    let key = KeyPair::generate().unwrap();
+    space.enrol(&home, &key).await;
+    let connect = || async { connect_agent(&key, &home, hello(&space, "0.4.0")).await.ok() };
+    let link = eventually("an agent connection", connect).await;
+    wait_for_route(&other, &space, AgentRoute::Relayed(vec![home.identity.server])).await;
+    session_through(&other, &space, &link).await;
+    let has_ended = || async { (!old.is_reported(&other.replica, space.id)).then_some(()) };
+    eventually("the report ends", has_ended).await;
 }
 
 #[tokio::test]

@@ -50,13 +50,13 @@ async fn unknown_keys_receive_no_data() {
 
 /// The first frame of a peer, as specified in knot-core/protocol/WIRE.md.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Hello {
-    server: ServerId,
-    run: u64,
-    process: Uuid,
-    accepts: Vec<KeyFingerprint>,
-    now: Timestamp,
-    protocol: Protocols,
+pub(super) struct Hello {
+    pub(super) server: ServerId,
+    pub(super) run: u64,
+    pub(super) process: Uuid,
+    pub(super) accepts: Vec<KeyFingerprint>,
+    pub(super) now: Timestamp,
+    pub(super) protocol: Protocols,
 }
 
 /// A connection with the key of a server, but without a server behind it: it never responds.

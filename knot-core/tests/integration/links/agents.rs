@@ -12,6 +12,7 @@ use knot_core::{
         Action,
         quic::{self, Cluster},
     },
+    version::Protocols,
     wire::{self, MAX_AGENT_FRAME},
 };
 use quinn::{Connection, RecvStream, SendStream};
@@ -52,7 +53,7 @@ async fn start(cluster: &Cluster, n: u64, key: KeyFingerprint) {
 
 /// Finishes an agent's handshake. Returns the streams that keep its link up, if it is welcome.
 async fn greet(connection: &Connection, n: u64) -> Option<(SendStream, RecvStream)> {
-    let (version, protocol) = Default::default();
+    let (version, protocol) = (String::new(), Protocols::AGENT);
     let hello = Hello { space: SPACE, generation: generation(n), version, protocol };
     let (mut send, mut receive) = connection.open_bi().await.ok()?;
     wire::write_frame(&mut send, &hello, MAX_AGENT_FRAME).await.ok()?;

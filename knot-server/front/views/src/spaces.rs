@@ -17,7 +17,7 @@ use knot_core::{
     model::{
         self, MovedVolumes, ObservedState, ServerStatus, Source, SpaceStatus, Stage, StandInStatus,
     },
-    net::AgentRoute,
+    net::{AgentRoute, RefusedAgent},
     replica::Doc,
 };
 use knot_engine::Platform;
@@ -115,6 +115,9 @@ impl<'a> SpaceViews<'a> {
             ),
             reachability: self.app.reachability(space.placement.server),
             route: self.route(doc.id()),
+            is_agent_refused: status.as_ref().filter(|one| one.agent_missing).is_some_and(|one| {
+                RefusedAgent { generation: one.generation }.is_reported(&self.app.replica, doc.id())
+            }),
             stand_in: status.as_ref().and_then(|status| stand_in(self.app, doc.id(), status)),
             status: status.as_ref(),
             server: server.as_deref(),

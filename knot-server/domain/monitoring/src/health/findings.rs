@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use knot_api::{counted, size};
-use knot_core::model::NetworkStatus;
+use knot_core::model::{NetworkStatus, ServerStatus};
 
 use super::{
     Contact, Fault, Overview, ServerOverview, Vitals,
@@ -83,6 +83,10 @@ impl ServerOverview {
 
     pub fn findings(&self) -> Vec<Finding> {
         let (name, network) = (&self.name, self.status.network.clone().unwrap_or_default());
+        // Its record may be out of date, but each link would bring a newer one.
+        if self.contact != Contact::This && self.vitals.is_none() && self.status.is_outdated() {
+            return vec![self.outdated()];
+        }
         if !self.is_online() {
             let offline = problem(
                 format!("{OFFLINE}{name}"),
@@ -123,6 +127,19 @@ impl ServerOverview {
             finding(&outage.key, outage.what.clone(), &outage.effect, &outage.remedy)
         }));
         without_symptoms(&self.key_prefix(), findings)
+    }
+
+    fn outdated(&self) -> Finding {
+        let Self { name, status: ServerStatus { version, .. }, .. } = self;
+        problem(
+            self.key("outdated"),
+            format!("{name} last ran version {version}, which is too old to link to this server."),
+            self.spaces_wait(),
+            format!(
+                "Upgrade it, and start it with `knot-server run`: it keeps its data. If it will not return, run \
+                 `knot space recover --from {name}`, and then `knot-server remove {name}`."
+            ),
+        )
     }
 
     fn of_vitals(&self, vitals: &Vitals) -> Vec<Finding> {
@@ -273,6 +290,17 @@ impl ServerOverview {
                 "List them with `knot volume ls --orphans`.",
             ));
         }
+        if !self.refused_agents.is_empty() {
+            findings.push(problem(
+                self.key("refused-agents"),
+                format!(
+                    "Agents of spaces on {name} are too old, and are refused: {}.",
+                    some_of(&self.refused_agents)
+                ),
+                "These spaces run, but users cannot enter them.",
+                "Run `knot space restart` for them. That replaces their agents.",
+            ));
+        }
         if !self.old_agents.is_empty() {
             findings.push(warning(
                 self.key("old-agents"),
@@ -322,7 +350,7 @@ fn offline_remedy(name: &str, network: &NetworkStatus, was_drained: bool) -> Str
 
 #[cfg(test)]
 mod tests {
-    use knot_core::model::{Outage, ServerStatus};
+    use knot_core::model::Outage;
     use knot_engine::Capacity;
 
     use super::*;
@@ -361,6 +389,30 @@ mod tests {
             let [finding] = offline.findings().try_into().unwrap();
             assert_eq!(finding.remedy.contains("UDP"), !drained, "{finding:?}");
             assert!(finding.remedy.contains("knot-server run"), "{finding:?}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_is_too_old_is_named_whether_or_not_others_reach_it() {
+        let keys = |version: &str, contact| {
+            let mut peer = ServerOverview { contact, vitals: None, ..server("west", 0, 64) };
+            version.clone_into(&mut peer.status.version);
+            Vec::from_iter(peer.findings().into_iter().map(|finding| finding.key))
+        };
+        let (offline, indirect) =
+            (Contact::Offline { since: None }, Contact::Online { skew: None });
+        assert_eq!(keys("0.3.0", offline), ["server/west/outdated"]);
+        assert_eq!(keys("0.3.0", indirect), ["server/west/outdated"]);
+        assert_eq!(keys("0.4.0", offline), ["offline/west"]);
+        assert_eq!(keys("0.4.0", indirect), ["server/west/indirect"]);
+    }
+
+    #[test]
+    fn an_old_record_is_not_held_against_this_server_or_a_linked_one() {
+        for contact in [Contact::This, Contact::Online { skew: None }] {
+            let mut upgraded = ServerOverview { contact, ..server("west", 0, 64) };
+            "0.3.0".clone_into(&mut upgraded.status.version);
+            assert_eq!(upgraded.findings(), []);
         }
     }
 

@@ -10,7 +10,7 @@ use knot_core::{
         DesiredState, NetworkStatus, ObservedState, Outage, Server, ServerStatus, Space,
         SpaceStatus, Template,
     },
-    net::AgentPresence,
+    net::{AgentPresence, RefusedAgent},
     replica::{Doc, Replica},
     version::Protocols,
 };
@@ -87,6 +87,9 @@ pub struct ServerOverview {
     pub without_engine: BTreeMap<String, usize>,
     /// Names of the spaces whose agents speak an older protocol than the observing server.
     pub old_agents: BTreeSet<String>,
+    /// Names of the spaces whose agents a server refuses, because they are too old.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub refused_agents: BTreeSet<String>,
 }
 
 /// A failure domain.
@@ -242,10 +245,15 @@ impl ServerOverview {
         let status = replica.record::<SpaceStatus>(space.id(), space.placement.server);
         let status = status.unwrap_or_default();
         let agents = replica.presence::<AgentPresence>(space.id());
+        let should_run = space.desired == DesiredState::Running;
+        let agent = RefusedAgent { generation: status.generation };
+        if should_run && agent.is_reported(replica, space.id()) {
+            self.refused_agents.insert(space.name.clone());
+            return;
+        }
         if agents.iter().any(|(_, agent)| agent.protocol < Protocols::AGENT.newest) {
             self.old_agents.insert(space.name.clone());
         }
-        let should_run = space.desired == DesiredState::Running;
         if should_run && status.agent_missing && agents.is_empty() {
             let NetworkStatus { lost_agents, awaited_agents, .. } =
                 self.status.network.get_or_insert_default();
@@ -300,5 +308,58 @@ impl ServerOverview {
     /// Returns the reserved and the offered memory, such as `3 GiB of 64 GiB`.
     pub fn memory(&self) -> String {
         format!("{} of {}", knot_api::size(self.reserved), knot_api::size(self.status.memory))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_core::{
+        generation::Generation,
+        id::Author,
+        model::{self, Placement},
+        net::KeyPair,
+        replica,
+        store::memory::MemoryStore,
+    };
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_space_of_a_refused_agent_is_named_until_it_has_another_one() {
+        let (me, id) = (ServerId(Uuid::max()), Id::<Space>::from_uuid(Uuid::from_u128(1)));
+        let store = Box::new(MemoryStore::default());
+        let (_service, replica) = replica::Service::start(me, model::schema(), store).unwrap();
+        let generation = Generation { term: 1, n: 1 };
+        RefusedAgent { generation }.report(&replica, id).await.unwrap();
+        let key = KeyPair::generate().unwrap().public();
+        let server =
+            replica.put(Id::<Server>::from_uuid(me.0), Author::Server(me), move |server| {
+                server.set(Server::key, Some(key));
+                server.set(Server::name, "east".to_owned());
+                Ok(())
+            });
+        server.await.unwrap();
+        let space = replica.put(id, Author::Server(me), move |space| {
+            space.set(Space::name, "web".to_owned());
+            space.set(Space::desired, DesiredState::Running);
+            space.set(Space::placement, Placement { term: 1, server: me });
+            Ok(())
+        });
+        space.await.unwrap();
+        let about_agents = async |generation| {
+            let state = ObservedState::Running;
+            let status =
+                SpaceStatus { state, generation, agent_missing: true, ..Default::default() };
+            replica.publish_record(id, &status).await.unwrap();
+            let mut findings = Overview::collect(&replica, |_| Contact::This).findings();
+            findings.retain(|finding| finding.key.ends_with("-agents"));
+            let [finding] = findings.try_into().unwrap();
+            finding
+        };
+        let refused = about_agents(generation).await;
+        assert_eq!(refused.what, "Agents of spaces on east are too old, and are refused: web.");
+        assert!(refused.remedy.contains("`knot space restart`"), "{refused:?}");
+        assert_eq!(about_agents(generation.next(1)).await.key, "server/east/lost-agents");
     }
 }

@@ -38,15 +38,23 @@ pub const AGENT_MISSING: &str = "the agent reaches no server: check that it runs
 /// Why a stream whose route is lost was given up.
 pub const ROUTE_LOST: &str = "the route to the agent is silent";
 
-/// Returns [`AGENT_MISSING`], or the advice for a space without a log, whose agent a user starts.
+/// Returns [`AGENT_MISSING`], or the advice for an agent that the servers refuse, or for a space without a log, whose
+/// agent a user starts.
 #[must_use]
-pub fn missing_agent(status: &SpaceStatus) -> &'static str {
-    if status.driver != Platform::Manual.as_str() {
-        return AGENT_MISSING;
+pub fn missing_agent(status: &SpaceStatus, is_refused: bool) -> &'static str {
+    match (is_refused, status.driver == Platform::Manual.as_str()) {
+        (true, false) => "the agent is too old for the servers: run `knot space restart`",
+        (true, true) => {
+            "the agent is too old for the servers: run `knot space restart --no-wait`, and then the new \
+             command that `knot space agent-command` prints, with a current agent"
+        }
+        (false, false) => AGENT_MISSING,
+        (false, true) => {
+            "the agent reaches no server: if it runs, its output names the addresses that it tries over UDP; \
+             if it has ended, run `knot space restart --no-wait`, and then the new command that \
+             `knot space agent-command` prints"
+        }
     }
-    "the agent reaches no server: if it runs, its output names the addresses that it tries over UDP; \
-     if it has ended, run `knot space restart --no-wait`, and then the new command that \
-     `knot space agent-command` prints"
 }
 
 /// Receives the bytes that a space's agent sends on one stream.

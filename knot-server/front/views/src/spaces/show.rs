@@ -56,6 +56,8 @@ pub(super) struct SpaceContext<'a> {
     pub(super) reachability: Reachability,
     /// How this server reaches the agent.
     pub(super) route: Option<Route>,
+    /// Whether a server refuses the agent, because it is too old.
+    pub(super) is_agent_refused: bool,
     /// The names of the users that the space is shared with.
     pub(super) shares: Vec<String>,
     /// The names of the users who may accept the space as their own.

@@ -1,8 +1,7 @@
 //! The verdict on servers whose replica waits, and so neither sends nor receives presence.
 //!
 //! Such a server exchanges *pulses* with its peers, on streams that bypass the replicas. A recent pulse overrides
-//! presence. Releases up to 0.3.0 know no pulses, so they count as stalled once their vitals stop. A healthy cluster
-//! exchanges nothing.
+//! presence. A healthy cluster exchanges nothing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -65,7 +65,7 @@ fn from_home(context: &SpaceContext<'_>) -> Option<String> {
         true => with_warnings(news, Some(status)),
         false => status.notice.as_ref().map(|notice| notice.message.clone()),
     };
-    with_remarks(message, status, context.route.is_some())
+    with_remarks(message, status, context.route.is_some(), context.is_agent_refused)
 }
 
 /// Adds the missing volumes and the lasting notices to more urgent news.
@@ -88,7 +88,12 @@ fn missing_volumes(status: &SpaceStatus) -> Option<String> {
 
 /// Adds to the message about a space why it was restarted, the first problem of its set-up, and what
 /// became of its agent and its command.
-fn with_remarks(message: Option<String>, status: &SpaceStatus, has_route: bool) -> Option<String> {
+fn with_remarks(
+    message: Option<String>,
+    status: &SpaceStatus,
+    has_route: bool,
+    is_refused: bool,
+) -> Option<String> {
     use model::ObservedState::{Provisioning, Running, Starting, Stopping};
     let restart = status.restart_reason.as_ref().and_then(|why| match status.state {
         Stopping if status.retry.is_some() => Some(format!("restarting because {why}")),
@@ -98,7 +103,7 @@ fn with_remarks(message: Option<String>, status: &SpaceStatus, has_route: bool) 
     let command = status.command_failure.as_ref().filter(|_| status.state == Running);
     let command = command.map(|why| format!("the command {why}"));
     let is_missing = status.agent_missing && status.is_usable() && !has_route;
-    let agent = is_missing.then(|| missing_agent(status).to_owned());
+    let agent = is_missing.then(|| missing_agent(status, is_refused).to_owned());
     let workspace =
         status.workspace.as_ref().filter(|_| matches!(status.state, Starting | Running));
     let problem = workspace.and_then(|workspace| workspace.all_problems().next().cloned());
@@ -148,9 +153,14 @@ mod tests {
             let (state, driver) = (model::ObservedState::Running, driver.to_owned());
             let status =
                 SpaceStatus { state, driver, agent_missing: true, ..SpaceStatus::default() };
-            let message = with_remarks(None, &status, false).unwrap();
+            let message = with_remarks(None, &status, false, false).unwrap();
             assert_eq!(message.contains("the space's log"), !is_manual, "{message}");
             assert_eq!(message.contains("`knot space agent-command`"), is_manual, "{message}");
+            let message = with_remarks(None, &status, false, true).unwrap();
+            assert!(
+                message.contains("too old for the servers: run `knot space restart"),
+                "{message}"
+            );
         }
     }
 }

@@ -40,6 +40,7 @@ fn fixture() -> Fixture {
 
 fn shown(fixture: &Fixture) -> Space {
     show(SpaceContext {
+        is_agent_refused: false,
         setback: None,
         token: None,
         deleted_token: None,
