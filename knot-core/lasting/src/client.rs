@@ -19,8 +19,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
 const STABLE: Duration = Duration::from_secs(10);
 /// The most ticks of silence that a link is allowed. On a slow network, a frame takes long.
 const MAX_SILENT_TICKS: u64 = 8 * SILENT_TICKS;
-/// The same for a link that no other one can replace.
-const ONLY_LINK_TICKS: u64 = 60;
 const NO_RESPONSE: &str = "the space does not respond";
 
 /// Why an attempt to resume has failed. Each variant contains the message for the user.
@@ -85,18 +83,6 @@ pub fn gave_up(patience: Duration, why: &str) -> String {
     match patience.as_secs() {
         0 => "reconnecting is turned off".to_owned(),
         seconds => format!("no connection for {seconds} s; the last failure: {why}"),
-    }
-}
-
-/// Carries a client's stream that [cannot resume](crate::ONE_LINK) until it is over. So it waits long for its link.
-pub async fn keep_once(stream: &Stream, link: Link) {
-    let why = tokio::select! {
-        carried = stream.carry(link) => carried.err(),
-        () = silence(stream, ONLY_LINK_TICKS) => Some(NO_RESPONSE.to_owned()),
-    };
-    if let Some(why) = why {
-        let why = format!("{why}; restart the space to get an agent that can resume connections");
-        stream.interrupt(Interruption::Lost(why));
     }
 }
 

@@ -25,12 +25,11 @@ mod tests;
 
 pub use self::{
     budget::Budget,
-    client::{Redial, gave_up, keep, keep_once},
+    client::{Redial, gave_up, keep},
     link::Link,
-    machine::{Interruption, MAX_PIECE},
+    machine::Interruption,
     message::{
-        Holder, MAX_PATIENCE, Message, ONE_LINK, Remark, Reply, Request, Status, with_header,
-        without_header,
+        Holder, MAX_PATIENCE, Message, Remark, Reply, Request, Status, with_header, without_header,
     },
     stream::{Reader, Stream, Writer},
 };

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A write of up to this many bytes is never split.
-pub const MAX_PIECE: usize = 64 << 10;
+pub(crate) const MAX_PIECE: usize = 64 << 10;
 /// Each piece advances the position by this much besides its bytes, so that tiny ones fill a window too.
 const PIECE_WEIGHT: u64 = 64;
 /// The window that needs no budget.

@@ -12,8 +12,6 @@ use uuid::Uuid;
 
 /// The longest time that a stream waits for its client.
 pub const MAX_PATIENCE: Duration = Duration::from_secs(60 * 60);
-/// The id of a stream that cannot resume, because its server stands in for an older agent.
-pub const ONE_LINK: Uuid = Uuid::nil();
 
 /// The first frame of a link, which a server sends to an agent in place of an [`Open`]. A [`Reply`] follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +64,7 @@ pub enum Reply {
     Attached(Uuid),
     /// The stream cannot continue, for this reason.
     Refused(String),
-    /// An older agent cannot read the request.
+    /// The agent cannot read the request, for this reason.
     Failed(String),
 }
 

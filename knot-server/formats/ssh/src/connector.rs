@@ -45,7 +45,7 @@ pub(super) async fn reopen(space: &dyn Space, open: &Open) -> Result<Session, Op
         sleep(RETRY_DELAY).await;
         match space.open(open, &|_| {}).await {
             Err(error @ OpenError::NotRunning(_)) => return Err(error),
-            // For some seconds, an older agent may hold on to what it opened over the broken route.
+            // For some seconds, the agent may be out of reach, or hold on to what the broken session has opened.
             Err(_) if started.elapsed() < MAX_PAUSE => {}
             other => return other,
         }

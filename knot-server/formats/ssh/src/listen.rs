@@ -1,7 +1,6 @@
 //! Connections out of a space: `-R` with ports and Unix sockets, and the client's SSH agent.
 //!
-//! A listener whose session has broken is opened again. With an older agent, that happens whenever a server that
-//! relays to the space fails.
+//! A listener whose session has broken is opened again.
 
 use std::{
     sync::{
@@ -220,12 +219,11 @@ impl RemoteForward {
         }
     }
 
-    /// Accepts connections for the client. If the session breaks, listens again. If only its route is silent, the
-    /// listener stays until another one has replaced it.
+    /// Accepts connections for the client. If the session breaks, listens again.
     async fn accept_loop(&self, connection: &Arc<Connection>, listener: Uuid, opened: Session) {
         let (mut listener, mut opened) = (listener, opened);
         loop {
-            let Session { reader, writer, lost, .. } = opened;
+            let Session { reader, writer, .. } = opened;
             let forward_to = match &self.at {
                 Listening::Tcp(address, port) => {
                     ForwardTo::Tcp { address: address.clone(), port: *port }
@@ -234,22 +232,10 @@ impl RemoteForward {
             };
             let (space, handle) = (Arc::clone(&self.space), self.handle.clone());
             let acceptor = ForwardAcceptor { space, handle, listener, forward_to };
-            listener = Uuid::new_v4();
-            let open = self.request(listener);
-            let replaced = async {
-                lost.cancelled().await;
-                connector::reopen(&*self.space, &open).await
-            };
-            let replacement = tokio::select! {
-                () = acceptor.accept_loop(connection, reader) => None,
-                Ok(replacement) = replaced => Some(replacement),
-            };
+            acceptor.accept_loop(connection, reader).await;
             drop(writer);
-            let reopened = match replacement {
-                Some(replacement) => Ok(replacement),
-                None => connector::reopen(&*self.space, &open).await,
-            };
-            opened = match reopened {
+            listener = Uuid::new_v4();
+            opened = match connector::reopen(&*self.space, &self.request(listener)).await {
                 Ok(opened) => opened,
                 Err(error) => {
                     cancel(connection, &self.at);

@@ -8,7 +8,6 @@ use knot_protocol::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_util::sync::CancellationToken;
 
 /// Receives the bytes that a space's agent sends in one session.
 pub(super) type AgentReader = Box<dyn AsyncRead + Send + Unpin>;
@@ -68,8 +67,6 @@ pub struct Session {
     pub writer: Box<dyn AsyncWrite + Send + Unpin>,
     /// The address that the agent listens on, if it was asked to listen.
     pub bound: Option<Target>,
-    /// Cancelled when new sessions take another route, and this one cannot follow.
-    pub lost: CancellationToken,
 }
 
 /// Why no session could be opened.
@@ -104,9 +101,7 @@ impl Session {
         reader: impl AsyncRead + Send + Unpin + 'static,
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<Self, OpenError> {
-        let lost = CancellationToken::new();
-        let mut session =
-            Self { reader: Box::new(reader), writer: Box::new(writer), bound: None, lost };
+        let mut session = Self { reader: Box::new(reader), writer: Box::new(writer), bound: None };
         if matches!(open, Open::Exec(_)) {
             return Ok(session);
         }

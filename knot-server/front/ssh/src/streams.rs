@@ -55,7 +55,6 @@ impl Streams {
         let (id, first) = match attached.map_err(not_reached)? {
             Attachment::Linked(id, session) => (id, link(session)),
             Attachment::Refused(why) => return Err(OpenError::failed(why)),
-            Attachment::OlderAgent => return self.open_plain(open).await,
         };
         let (stream, reader, writer) = Stream::client(open.clone(), &self.budget);
         self.tasks.spawn(async move {
@@ -63,24 +62,6 @@ impl Streams {
             keep(&stream, first, PATIENCE, move |attempt| resume(connector, id, attempt)).await;
         });
         Session::lasting(open, reader, writer).await
-    }
-
-    /// Opens a session with an older agent. It ends with its route.
-    async fn open_plain(&self, open: &Open) -> Result<Session, OpenError> {
-        let (reach, space) = (&*self.connector.app.reach, self.connector.space());
-        let opened = match open {
-            Open::Exec(_) => agent_stream::open(reach, space, open).await.map_err(Into::into),
-            _ => agent_stream::open_ready(reach, space, open).await,
-        };
-        match opened {
-            Ok(agent_stream::Session { reader, writer, bound, lost }) => {
-                Ok(Session { reader, writer, bound, lost })
-            }
-            Err(agent_stream::Error::Reach(error)) => Err(not_reached(error)),
-            Err(agent_stream::Error::Refused { refusal, why }) => {
-                Err(OpenError::Refused { refusal, why })
-            }
-        }
     }
 }
 
@@ -94,8 +75,6 @@ async fn resume(connector: &SpaceConnector, stream: Uuid, attempt: u64) -> Resul
     match attach(app, space, &request).await {
         Ok(Attachment::Linked(_, session)) => Ok(link(session)),
         Ok(Attachment::Refused(why)) => Err(Redial::Never(why)),
-        // Only another agent can be older than the one that has begun the stream.
-        Ok(Attachment::OlderAgent) => Err(Redial::Never("the space was restarted".to_owned())),
         Err(error @ ReachError::NotRunning) => Err(Redial::Never(error.to_string())),
         Err(error) => Err(Redial::Later(error.to_string())),
     }

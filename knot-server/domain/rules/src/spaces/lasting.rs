@@ -1,7 +1,6 @@
 //! A server's part in [lasting streams](knot_lasting): it links them to their agents, and checks what they open.
 
 mod right;
-mod stand_in;
 
 use knot_core::{id::Id, model::Space};
 use knot_lasting::{Reply, Request};
@@ -11,7 +10,7 @@ use knot_server_state::app::{
 };
 use uuid::Uuid;
 
-pub use self::{right::Right, stand_in::stand_in};
+pub use self::right::Right;
 
 /// The outcome of a request to an agent.
 pub enum Attachment {
@@ -19,8 +18,6 @@ pub enum Attachment {
     Linked(Uuid, Session),
     /// The stream cannot continue. Contains the message for its user.
     Refused(String),
-    /// The agent has no lasting streams. Nothing has run.
-    OlderAgent,
 }
 
 /// Asks the agent of a space to begin or to resume a stream. The caller has checked the rights.
@@ -36,7 +33,10 @@ pub async fn attach(
     };
     Ok(match reply {
         Reply::Attached(id) => Attachment::Linked(id, session),
-        Reply::Refused(why) => Attachment::Refused(why),
-        _ => Attachment::OlderAgent,
+        Reply::Refused(why) | Reply::Failed(why) => Attachment::Refused(why),
+        _ => Attachment::Refused(
+            "this server does not know the reply of the space's agent: use another server"
+                .to_owned(),
+        ),
     })
 }

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use axum::{extract::State, http::HeaderValue, response::Response};
 use knot_api::RECEIPT_HEADER;
 use knot_core::{model::Space, replica::Doc};
-use knot_lasting::{MAX_PATIENCE, ONE_LINK, Request};
+use knot_lasting::{MAX_PATIENCE, Request};
 use knot_server_http::{
     http::extract::{PathParam, QueryParams},
     ports::sharing,
@@ -159,8 +159,6 @@ async fn link(
     let linked = match attached.map_err(|error| access_problem(error.into()))? {
         Attachment::Linked(id, session) => Ok((id, session)),
         Attachment::Refused(why) => Err(why),
-        Attachment::OlderAgent if stream.is_some() => Err("the space was restarted".to_owned()),
-        Attachment::OlderAgent => Ok((ONE_LINK, lasting::stand_in(&app, space.id()))),
     };
     let mut response = Bridge { app, caller, from, space, right }.accept(upgrade, linked);
     if let Some(header) = header {
