@@ -8,7 +8,6 @@ use knot_api::{Editor, FetchEditor, KnownEditor, MAX_EDITOR_SIZE, routes, size};
 use super::client::{ApiResponse, Body, Client, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
-use super::output;
 use super::progress::Progress;
 use super::text::table;
 
@@ -56,10 +55,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     };
     context.output.show(&response.raw, |colour| {
         if response.value.releases.is_empty() {
-            let file = if output::is_terminal() { "" } else { " FILE" };
-            return format!(
-                "Spaces have no editor in the browser; add one with `knot editor add{file}`\n"
-            );
+            return "Spaces have no editor in the browser; add one with `knot editor add`\n"
+                .to_owned();
         }
         let rows = response.value.releases.into_iter().map(|release| {
             let state = if release.is_here { "ready" } else { "not on this server yet" };

@@ -1,4 +1,4 @@
-//! Output to stdout: text for users, JSON for programs.
+//! Output to stdout: text for users, JSON for programs. Terminals and pipes get the same words.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -28,7 +28,7 @@ impl OutputFormat {
         }
         let is_dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
         let no_colour = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        Self::Text { colour: is_terminal() && !is_dumb && !no_colour }
+        Self::Text { colour: io::stdout().is_terminal() && !is_dumb && !no_colour }
     }
 
     /// Prints a result, either `json` or the text that `text` returns. `text` receives whether to
@@ -43,11 +43,6 @@ impl OutputFormat {
             Self::Text { colour } => print(&text(colour)),
         }
     }
-}
-
-/// Returns whether stdout is a terminal. Scripts read all other output, so that keeps its released wording.
-pub(crate) fn is_terminal() -> bool {
-    io::stdout().is_terminal()
 }
 
 /// Writes text to stdout.

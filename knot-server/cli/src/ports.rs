@@ -6,7 +6,6 @@ use clap::{Subcommand, ValueEnum};
 use super::client::{ApiResponse, Body, Client, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
-use super::output;
 use super::text::{Cell, Colour, clean, table};
 use knot_api::Space;
 use knot_api::ports::{Access, Port, Ports, SetForward, SharePort};
@@ -111,7 +110,7 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
             let open = (port.access == Access::Public).then_some(Colour::Busy);
             let udp = if port.protocol == "udp" { " --udp" } else { "" };
             let way = port.link().map_or_else(|| format!("knot port-forward {space} {}{udp}", port.number), str::to_owned);
-            let program = listener(&port).or(port.listens.then(|| "a service".to_owned()));
+            let program = port.listener().or(port.listens.then(|| "a service".to_owned()));
             [
                 port.number.to_string().into(),
                 port.name.unwrap_or_default().into(),
@@ -123,11 +122,6 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
         });
         table(["PORT", "NAME", "PROTOCOL", "PROGRAM", "ACCESS", "URL"], rows.collect(), colour) + &more
     })
-}
-
-/// Returns the program or service that listens on a port. A terminal also gets the port's number in that service.
-fn listener(port: &Port) -> Option<String> {
-    if output::is_terminal() { port.listener() } else { port.program.clone() }
 }
 
 /// Returns the number in the space of a port on which a service listens.
@@ -149,7 +143,7 @@ pub(crate) async fn number_of(
 /// Returns a space's ports for `knot space show`: a line for each, and one for all others.
 pub(crate) fn lines(ports: Ports) -> Vec<String> {
     let line = |port: Port| {
-        let name = port.name.clone().or_else(|| listener(&port));
+        let name = port.name.clone().or_else(|| port.listener());
         let name = name.map(|name| format!(" {name}")).unwrap_or_default();
         let url = port.link().map(|url| format!(", for {}: {url}", port.access.message()));
         format!("{}{name} ({}){}", port.number, port.protocol, url.unwrap_or_default())

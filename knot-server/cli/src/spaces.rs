@@ -24,7 +24,6 @@ use super::client::{ApiResponse, Body, Client};
 use super::context::Context;
 use super::create;
 use super::failure::{Exit, Failure};
-use super::output;
 use super::ports;
 use super::progress::Progress;
 use super::text::{Cell, Colour, clean, conflicts, details, shorten, table};
@@ -139,7 +138,7 @@ pub(crate) async fn wait_and_print(
             let warning = reset_warning(space).filter(|_| space.desired == Desired::Running);
             format!(
                 "Request accepted; {name} is {} on {home}, and should be {}{}\n",
-                state_in_sentence(space, output::is_terminal()),
+                state_in_sentence(space),
                 space.desired,
                 warning.map(|warning| format!("; {}", clean(&warning))).unwrap_or_default()
             )
@@ -155,23 +154,19 @@ pub(crate) async fn wait_and_print(
     let withheld = if runs { repository::withheld(client, &end.value).await } else { Vec::new() };
     context.output.show(&end.raw, |_| {
         let space = &end.value;
-        let generation = space.generation.as_ref().filter(|_| runs && !output::is_terminal());
-        let generation =
-            generation.map(|generation| format!(", generation {generation}")).unwrap_or_default();
         // For example a command that could not start.
         let remark = space.cause.as_ref().filter(|_| runs);
         let remark = remark.map(|remark| format!("; {remark}")).unwrap_or_default();
         let outcome = clean(&format!(
-            "{} is {} on {}{generation} (after {elapsed}){remark}",
+            "{} is {} on {} (after {elapsed}){remark}",
             space.name,
-            state_in_sentence(space, output::is_terminal()),
+            state_in_sentence(space),
             space.home
         ));
         let more = runs.then(|| repository::remarks(space, &withheld));
         format!("{outcome}\n{}", more.unwrap_or_default())
     })?;
-    // A terminal shows each problem already. A script may read only the error.
-    expectation.check_setup(&end.value, !(context.shows_progress() && output::is_terminal()))
+    expectation.check_setup(&end.value)
 }
 
 async fn delete(context: &Context, change: &Change, is_confirmed: bool) -> Result<(), Failure> {
@@ -240,16 +235,12 @@ async fn list(context: &Context) -> Result<(), Failure> {
     }
     context.output.show(&response.raw, |colour| {
         if response.value.spaces.is_empty() {
-            if !output::is_terminal() {
-                return "There are no spaces; create one with `knot space create NAME --template TEMPLATE --start`\n".to_owned();
-            }
             return "There are no spaces that you can see; create one with `knot create URL` or `knot create NAME --template TEMPLATE --start`\n".to_owned();
         }
-        let is_terminal = output::is_terminal();
         let repositories: Vec<_> = response.value.spaces.iter().map(repository::summary).collect();
         let rows = response.value.spaces.into_iter().map(|space| {
             let since = space.since.as_deref().map(|since| age(since, response.now)).unwrap_or_default();
-            let (state, notes) = (state(&space, is_terminal), notes(&space, response.now, is_terminal));
+            let (state, notes) = (state(&space), notes(&space, response.now));
             [space.name.into(), state, since.into(), space.template.into(), space.owner.into(), space.home.into(), notes.into()]
         });
         if repositories.iter().all(String::is_empty) {
@@ -301,12 +292,9 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         let forwards =
             forwards.map(|forward| format!("{} to {}:{}", forward.port, forward.space, forward.to));
         let forwards = forwards.collect::<Vec<_>>().join(", ");
-        // On a terminal, the state says so.
-        let lacks_failure = !output::is_terminal() && runs_with_failed_setup(&space);
         let mut pairs: Vec<(&str, Cell)> = vec![
             ("Name", space.name.clone().into()),
-            ("State", state(&space, output::is_terminal())),
-            ("Set-up", Cell::from(if lacks_failure { "failed" } else { "" })),
+            ("State", state(&space)),
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
             (
                 "Cause",
@@ -371,17 +359,17 @@ fn runs_with_failed_setup(space: &Space) -> bool {
     space.observed == Observed::Running && space.has_failed_setup()
 }
 
-/// Returns the state as it follows "is". Scripts get the API's value.
-fn state_in_sentence(space: &Space, is_terminal: bool) -> String {
-    match is_terminal && runs_with_failed_setup(space) {
+/// Returns the state as it follows "is".
+fn state_in_sentence(space: &Space) -> String {
+    match runs_with_failed_setup(space) {
         true => "running with a failed set-up".to_owned(),
         false => space.observed.to_string(),
     }
 }
 
-/// Returns the state for a table. Scripts get the API's value.
-fn state(space: &Space, is_terminal: bool) -> Cell {
-    if is_terminal && runs_with_failed_setup(space) {
+/// Returns the state for a table.
+fn state(space: &Space) -> Cell {
+    if runs_with_failed_setup(space) {
         return Cell::coloured(SETUP_FAILED, Some(Colour::Bad));
     }
     let colour = match space.observed {
@@ -438,8 +426,8 @@ fn cause_colour(space: &Space) -> Option<Colour> {
 }
 
 /// Returns the notes for a list of spaces: cause, health, deadline, move, update, rebuild, other copies and
-/// conflicts. Scripts also get a failed set-up here, which their state does not show.
-fn notes(space: &Space, now: Option<i64>, is_terminal: bool) -> String {
+/// conflicts.
+fn notes(space: &Space, now: Option<i64>) -> String {
     let mut notes: Vec<String> =
         space.cause.iter().chain(&space.setback).map(|text| shorten(text)).collect();
     if let Some(health) = space.health.as_ref().filter(|health| !health.healthy) {
@@ -467,9 +455,6 @@ fn notes(space: &Space, now: Option<i64>, is_terminal: bool) -> String {
             space.conflicts.iter().map(|conflict| conflict.field.as_str()).collect();
         notes.push(format!("conflict in {}", fields.join(", ")));
     }
-    if !is_terminal && runs_with_failed_setup(space) {
-        notes.push(SETUP_FAILED.to_owned());
-    }
     notes.join("; ")
 }
 
@@ -493,22 +478,21 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_set_up_is_the_state_on_a_terminal_and_a_note_for_scripts() {
+    fn a_failed_set_up_is_the_state_of_a_running_space() {
         let problems = vec!["the build failed".to_owned()];
         let setup = Some(knot_api::Setup { problems, ..Default::default() });
         let failed = Space { observed: Observed::Running, setup, ..Space::default() };
         let stopped = Space { observed: Observed::Stopped, ..failed.clone() };
         let healthy = Space { setup: None, ..failed.clone() };
-        for (space, is_terminal, word, sentence, note) in [
-            (&failed, true, "set-up failed", "running with a failed set-up", ""),
-            (&failed, false, "running", "running", "set-up failed"),
-            (&stopped, true, "stopped", "stopped", ""),
-            (&healthy, true, "running", "running", ""),
+        for (space, word, sentence) in [
+            (&failed, "set-up failed", "running with a failed set-up"),
+            (&stopped, "stopped", "stopped"),
+            (&healthy, "running", "running"),
         ] {
-            let column = table(["STATE"], vec![[state(space, is_terminal)]], false);
+            let column = table(["STATE"], vec![[state(space)]], false);
             assert_eq!(column.lines().nth(1).map(str::trim), Some(word));
-            assert_eq!(state_in_sentence(space, is_terminal), sentence);
-            assert_eq!(notes(space, None, is_terminal), note);
+            assert_eq!(state_in_sentence(space), sentence);
+            assert_eq!(notes(space, None), "");
         }
     }
 }

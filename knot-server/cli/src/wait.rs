@@ -106,19 +106,15 @@ impl Expectation {
         Self { needs_setup: true, ..self }
     }
 
-    /// Like [`setup::check`]. If the space has run all along, only a failed step counts: later problems, such as a
+    /// Like [`check_setup`]. If the space has run all along, only a failed step counts: later problems, such as a
     /// missing extension, are not those of its start.
-    pub(crate) fn check_setup(&self, space: &Space, needs_cause: bool) -> Result<(), Failure> {
+    pub(crate) fn check_setup(&self, space: &Space) -> Result<(), Failure> {
         let has_run = self
             .before
             .as_ref()
             .is_some_and(|before| before.was_running && before.generation == generation(space));
         let mut steps = space.setup.iter().flat_map(|setup| &setup.steps);
-        if has_run && !steps.any(|step| step.failed) {
-            Ok(())
-        } else {
-            setup::check(space, needs_cause)
-        }
+        if has_run && !steps.any(|step| step.failed) { Ok(()) } else { check_setup(space) }
     }
 
     fn evaluate(&self, space: &Space) -> WaitStatus {

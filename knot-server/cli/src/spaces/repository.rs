@@ -144,9 +144,7 @@ fn findings(space: &Space, withheld: &[String]) -> Vec<(&'static str, String, Co
         all.push(("Address", correction(&space.name, repository), Colour::Busy));
     }
     let mut missing = repository.missing_secrets.clone();
-    if crate::output::is_terminal() {
-        missing.retain(|name| !withheld.contains(name));
-    }
+    missing.retain(|name| !withheld.contains(name));
     if !missing.is_empty() {
         let text = format!("{}; see `knot secret --help`", missing.join(", "));
         all.push(("Missing secrets", text, Colour::Busy));

@@ -8,7 +8,6 @@ use super::arguments::Wait;
 use crate::client::{ApiResponse, Body, Client};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output;
 use crate::progress::Progress;
 use crate::text::{Cell, Colour, clean, table};
 use crate::time::format_duration;
@@ -56,11 +55,8 @@ fn row(service: &Service) -> [Cell; 4] {
     ]
 }
 
-/// Returns the services for `knot space show`. Scripts get only their names, which is all that an older server has.
+/// Returns the services for `knot space show`.
 pub(crate) fn summary(setup: &Setup) -> String {
-    if setup.service_states.is_empty() || !output::is_terminal() {
-        return setup.services.join(", ");
-    }
     let states = setup.service_states.iter().map(|one| format!("{} ({})", one.name, one.state));
     Vec::from_iter(states).join(", ")
 }

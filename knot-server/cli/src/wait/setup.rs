@@ -36,18 +36,12 @@ pub(crate) async fn linger(
 
 /// Returns an error if a space runs although its set-up has failed.
 pub(crate) fn check_setup(space: &Space) -> Result<(), Failure> {
-    check(space, true)
-}
-
-/// Like [`check_setup`]. Only with `needs_cause` does the error have the first problem.
-pub(super) fn check(space: &Space, needs_cause: bool) -> Result<(), Failure> {
     let problem = space.setup.as_ref().and_then(|setup| setup.problems.first());
     let Some(problem) = problem.filter(|_| space.observed == Observed::Running) else {
         return Ok(());
     };
     let name = &space.name;
-    let cause = if needs_cause { format!(": {problem}") } else { String::new() };
     Err(Failure::operation(format!(
-        "{name} runs, but its set-up has failed{cause}; see `knot space show {name}`"
+        "{name} runs, but its set-up has failed: {problem}; see `knot space show {name}`"
     )))
 }

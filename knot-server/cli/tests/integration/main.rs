@@ -23,6 +23,7 @@ mod exec;
 mod failover;
 mod lasting;
 mod logs;
+mod pipes;
 mod server;
 mod silence;
 mod spaces;
@@ -275,7 +276,7 @@ fn a_start_returns_once_the_space_is_running() {
     ]));
     let (status, output, errors) = run(knot(&server, &["space", "start", "dev"]));
     assert_eq!(status, 0, "{errors}");
-    assert!(output.starts_with("dev is running on alpha, generation 1.3 (after "), "{output}");
+    assert!(output.starts_with("dev is running on alpha (after "), "{output}");
     assert!(
         errors.contains("dev: stopped, waiting for alpha (")
             && errors.contains("dev: provisioning ("),

@@ -63,9 +63,9 @@ fn a_command_that_fails_just_after_the_start_exits_with_1() {
 }
 
 #[test]
-fn a_script_sees_a_failed_set_up_next_to_the_state() {
+fn a_failed_set_up_is_shown_as_the_state() {
     for (problems, expected) in
-        [(json!(["boom"]), "running Set-up: failed Since:"), (json!([]), "running Since:")]
+        [(json!(["boom"]), "State: set-up failed Since:"), (json!([]), "State: running Since:")]
     {
         let mut state = space("running", "running", "1.3");
         state["setup"] = json!({"problems": problems});

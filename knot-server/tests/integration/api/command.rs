@@ -66,8 +66,8 @@ async fn the_knot_command_works_with_the_real_api() {
     assert!(run(&["whoami"], "").await.contains("root"));
     let zone = run(&["time-zone", "Asia/Tokyo"], "").await;
     assert_eq!(zone, "Time zone for your spaces' schedules: Asia/Tokyo\n");
-    assert!(run(&["space", "ls"], "").await.starts_with("There are no spaces; create"));
-    assert!(run(&["editor", "ls"], "").await.ends_with("`knot editor add FILE`\n"));
+    assert!(run(&["space", "ls"], "").await.starts_with("There are no spaces that you can see;"));
+    assert!(run(&["editor", "ls"], "").await.ends_with("`knot editor add`\n"));
     let file = "name: rust\nplatform: docker\nimage: busybox\n";
     assert!(run(&["template", "apply", "-"], file).await.contains("Created"));
     assert!(run(&["template", "show", "rust", "--yaml"], "").await.contains("image: busybox"));

@@ -405,10 +405,18 @@ async fn the_command_and_the_pages_show_a_set_up_as_text() {
     };
     let create = format!("space create --repo {APP} --ref fix --token-stdin");
     let (created, ()) = tokio::join!(run(&create, "s3cret\n"), start(1));
-    has(&created, &["app is running", "the build failed", "Problem: the dotfiles failed"]);
+    has(
+        &created,
+        &[
+            "app is running with a failed set-up",
+            "the build failed",
+            "Problem: the dotfiles failed",
+        ],
+    );
     has(&created, &["Left out: capAdd: SYS_PTRACE (from image <img", "Still running: postCreate"]);
     let listed = run("space ls", "").await;
-    has(&listed, &["git.example/team/app (fix-<img", "rebuild available", "; set-up failed"]);
+    has(&listed, &["git.example/team/app (fix-<img", "rebuild available"]);
+    has(&Vec::from_iter(listed.split_whitespace()).join(" "), &["app set-up failed "]);
     let shown = run("space show app", "").await;
     has(&shown, &[APP, "clone (1.2s)", "build (failed after 1m23s)", "API_KEY", "3000 web <img"]);
     has(&shown, &["1 left out; --json"]);

@@ -135,7 +135,7 @@ services:
     assert_eq!(scene.shell(&space, "rm /tmp/mark; wget -qO- cache:6379/starts"), start.repeat(3));
     assert_has(states(&scene, &space), &["cache running", "db running"]);
     let shown = scene.knot(&format!("space show {space}"));
-    assert!(shown.contains("Services") && !shown.contains("db (running)"), "{shown}");
+    assert!(shown.contains("cache (running), db (running)"), "{shown}");
     let shown = scene.knot(&format!("--json space show {space}"));
     let shown: Value = serde_json::from_str(&shown).unwrap();
     assert_eq!(shown["service_volumes"], json!(["db-data"]));
