@@ -12,7 +12,10 @@ mod receipt;
 mod revocation;
 
 pub use caller::{Caller, settled};
-pub use features::{Feature, TurnedOff, check_feature, starts_on_connect, template};
+pub use features::{
+    Feature, TurnedOff, check_feature, starts_on_connect, template, until_turned_off,
+    watch_template,
+};
 pub use isolation::{check_author, check_isolation, isolation, may_enter};
 pub use knot_rights::{Rights, groups_of, rights};
 pub use lookup::Lookup;

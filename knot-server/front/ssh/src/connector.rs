@@ -20,6 +20,7 @@ use knot_server_state::{
 use knot_ssh::{Entry, ProgressFn};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     login,
@@ -44,6 +45,8 @@ pub struct SpaceConnector {
     space: Id<Space>,
     name: String,
     history: Arc<Mutex<History>>,
+    /// Cancelled once a channel has entered the space.
+    has_entered: CancellationToken,
 }
 
 /// A step in the life of the generation that a connection uses.
@@ -76,7 +79,8 @@ impl SpaceConnector {
             Code::NotFound => Problem::new(Code::NotFound, login::not_found(app, caller, login)),
             _ => problem,
         })?;
-        Ok(Self { app: app.clone(), caller: caller.clone(), space, name, history: Arc::default() })
+        let (history, has_entered) = (Arc::default(), CancellationToken::new());
+        Ok(Self { app: app.clone(), caller: caller.clone(), space, name, history, has_entered })
     }
 
     /// Returns the id of the space.
@@ -88,6 +92,9 @@ impl SpaceConnector {
     #[must_use]
     pub fn having_entered(self, generation: Option<Generation>) -> Self {
         self.history.lock().entered = generation;
+        if generation.is_some() {
+            self.has_entered.cancel();
+        }
         self
     }
 
@@ -100,6 +107,19 @@ impl SpaceConnector {
     fn watch(&self) -> Watch {
         let space = DocId::from(self.space);
         self.app.replica.watch_where(move |changed| changed.subject() == space)
+    }
+
+    /// Waits until the caller loses access, or the template disables SSH. Returns the cause.
+    pub async fn access_lost(&self) -> &'static str {
+        let turned_off = async {
+            // Until then, each channel explains its refusal, and jumps to other spaces work.
+            self.has_entered.cancelled().await;
+            access::until_turned_off(&self.app.replica, self.space, Feature::Ssh).await.message()
+        };
+        tokio::select! {
+            why = self.caller.access_lost(&self.app, self.space) => why,
+            why = turned_off => why,
+        }
     }
 
     /// Waits until the space is running, and then until this generation has ended. Returns what
@@ -231,6 +251,7 @@ impl SpaceConnector {
             let Some(step) = step else {
                 let mut history = self.history.lock();
                 (history.entered, history.awaits_own_start) = (Some(status.generation), false);
+                self.has_entered.cancel();
                 return Ok(());
             };
             if step != reported && !step.is_empty() {

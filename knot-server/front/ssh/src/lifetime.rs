@@ -154,7 +154,7 @@ async fn supervise(
 /// Waits until the user loses access, and returns the cause.
 async fn access_lost(app: &App, SignedIn { caller, connector }: &SignedIn) -> &'static str {
     match connector {
-        Some(connector) => caller.access_lost(app, connector.space()).await,
+        Some(connector) => connector.access_lost().await,
         None => {
             caller.credential_revoked(app).await;
             caller.why_invalid(app)

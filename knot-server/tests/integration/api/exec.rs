@@ -276,7 +276,7 @@ async fn a_deleted_space_is_named() {
 }
 
 #[tokio::test]
-async fn sessions_of_disabled_features_are_rejected() {
+async fn sessions_of_disabled_features_end_and_are_rejected() {
     let (server, root) = server_with_space().await;
     let file = |features: &str| {
         format!("name: rust\nplatform: docker\nimage: busybox\nfeatures: {features}\n")
@@ -293,11 +293,16 @@ async fn sessions_of_disabled_features_are_rejected() {
         assert_eq!(receive(&mut agent).await, None, "the agent got a frame");
         outcome["failed"].as_str().unwrap().to_owned()
     };
+    let (mut terminal, _agent, _) = session(&server, &root, open_terminal.clone()).await;
+    let (mut command, _other_agent, _) = session(&server, &root, OPEN_SHELL()).await;
+    let cause = async |socket: &mut Socket| last_message(socket).await["failed"].to_string();
     root.apply(&file("{terminal: false}")).await.ok();
+    assert!(cause(&mut terminal).await.contains("disables terminal"));
     assert!(failure(&open_terminal).await.contains("disables terminal"));
     assert_eq!(root.get("/spaces/web").await.ok()["disabled_features"], json!(["terminal"]));
     session(&server, &root, OPEN_SHELL()).await;
     root.apply(&file("{exec: false}")).await.ok();
+    assert!(cause(&mut command).await.contains("disables exec"));
     assert!(failure(&OPEN_SHELL()).await.contains("disables exec"));
     session(&server, &root, open_terminal).await;
 }

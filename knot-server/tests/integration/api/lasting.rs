@@ -130,15 +130,41 @@ async fn a_lost_right_ends_a_stream_and_a_drain_only_its_link() {
     assert!(annas.revoked().await.contains("no longer shared"));
     assert_eq!(connect(&server, &anna, &resume(2)).await.err(), Some(404));
     root.apply("name: rust\nplatform: docker\nimage: x\nfeatures: {exec: false}\n").await.ok();
+    assert!(roots.revoked().await.contains("disables exec"));
     assert_eq!(connect(&server, &root, "files").await.err(), Some(403));
     let mut refused = connect(&server, &root, &resume(2)).await.unwrap();
     let reply = within(refused.next()).await.unwrap().unwrap().into_data();
     let reply: Reply = wire::decode(&reply[4..]).unwrap();
     assert!(matches!(reply, Reply::Refused(why) if why.contains("disables exec")));
 
+    let mut terminal = Link::attached(&server, &root, "exec?terminal=true").await;
     server.app.drain.cancel();
-    assert_eq!(roots.receive::<Message>().await, None);
-    assert_eq!(read::<Message>(&mut roots.agent).await, None);
+    assert_eq!(terminal.receive::<Message>().await, None);
+    assert_eq!(read::<Message>(&mut terminal.agent).await, None);
+}
+
+#[tokio::test]
+async fn a_stream_ends_when_the_template_no_longer_allows_it() {
+    let (server, root) = server_with_space().await;
+    for (path, features, cause) in [
+        ("exec", "{exec: false}", "disables exec"),
+        ("files", "{exec: false}", "disables exec"),
+        ("exec?terminal=true", "{terminal: false}", "disables terminal"),
+        ("ssh", "{ssh: false}", "disables ssh"),
+        ("connect?port=80", "{ports: false}", "disables ports"),
+        (
+            "connect?port=80",
+            "{terminal: false, exec: false, ssh: false}",
+            "no longer allows this port",
+        ),
+    ] {
+        let file = "name: rust\nplatform: docker\nimage: x\n";
+        root.apply(file).await.ok();
+        let mut link = Link::attached(&server, &root, path).await;
+        root.apply(&format!("{file}features: {features}\n")).await.ok();
+        let why = link.revoked().await;
+        assert!(why.contains(cause), "{path}: {why}");
+    }
 }
 
 /// Returns the reason that the agent gets for a receipt, and checks that a returning client gets the same.

@@ -211,9 +211,13 @@ async fn every_end_has_a_reason_and_a_close_code() {
     root.post("/spaces/web/unshare", json!({"user": "anna"})).await.ok();
     assert_eq!(closed(&mut annas).await, ("access_lost".to_owned(), 4_002));
 
+    let mut open = view(&server, &root, Some(0), Value::Null).await;
+    let (_agent, _) = attached(&server, Some(0), 0).await;
+    next_json(&mut open).await;
     root.apply("name: rust\nplatform: docker\nimage: busybox\nfeatures: {terminal: false}\n")
         .await
         .ok();
+    assert_eq!(closed(&mut open).await, ("feature_disabled".to_owned(), 4_005));
     let mut socket = view(&server, &root, Some(0), Value::Null).await;
     assert_eq!(closed(&mut socket).await, ("feature_disabled".to_owned(), 4_005));
     root.get("/spaces/web/terminals").await.problem("forbidden");

@@ -96,10 +96,23 @@ fn a_connection_starts_a_stopped_space_if_its_template_allows_it() {
     assert!(stderr.contains("knot: dev is stopped: starting it\n"), "{stderr}");
     assert_eq!(client.cluster.json(1, &["space", "show", "dev"])["observed"], "running");
 
-    // If the template disables SSH, new connections are rejected immediately.
+    // If the template disables SSH, open connections end, and new ones are rejected.
+    client.write_knot_config();
+    let line = "echo up; exec cat";
+    let ways = [client.ssh(&["space", line]), client.with_login(&["dev.knot", line])];
+    let open = ways.map(|mut ssh| {
+        let mut session = Piped::start(ssh.stderr(Stdio::piped()));
+        assert_eq!(session.line(), "up");
+        session
+    });
     client
         .cluster
         .apply(1, "name: lazy\nplatform: local\nstart_on_connect: true\nfeatures: {ssh: false}\n");
+    for mut session in open {
+        assert_eq!(session.line(), "");
+        let stderr = std::io::read_to_string(session.0.stderr.take().unwrap()).unwrap();
+        assert!(stderr.contains("template disables ssh"), "{stderr}");
+    }
     let disabled = client.run("true");
     assert_eq!(disabled.status.code(), Some(255));
     let stderr = String::from_utf8_lossy(&disabled.stderr);

@@ -2,8 +2,10 @@
 //! space.
 
 use knot_core::{
+    id::{DocId, Id},
     model::{Space, Template},
-    replica::Replica,
+    replica::{Changed, Replica, Watch},
+    schema::Entity as _,
 };
 use knot_facts::{current, servers::watch_stalled};
 
@@ -34,8 +36,22 @@ impl Feature {
 
 /// The template of the space disables a feature.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the space's template disables {}: ask an admin to enable it", .0.as_str())]
+#[error("{}", self.message())]
 pub struct TurnedOff(pub Feature);
+
+impl TurnedOff {
+    /// Returns the message for the user. It fits into the 123 bytes of a WebSocket's close frame.
+    pub fn message(self) -> &'static str {
+        match self.0 {
+            Feature::Terminal => {
+                "the space's template disables terminal: ask an admin to enable it"
+            }
+            Feature::Exec => "the space's template disables exec: ask an admin to enable it",
+            Feature::Ssh => "the space's template disables ssh: ask an admin to enable it",
+            Feature::Ports => "the space's template disables ports: ask an admin to enable it",
+        }
+    }
+}
 
 /// Checks that the current revision of the space's template enables a feature. A changed template
 /// applies at once, without a restart of the space.
@@ -48,6 +64,28 @@ pub async fn check_feature(
     let off =
         template.is_some_and(|template| template.disabled_features.contains(feature.as_str()));
     if off { Err(TurnedOff(feature)) } else { Ok(()) }
+}
+
+/// Waits until the template of a space disables a feature. Whatever stays open after [`check_feature`] ends with this.
+pub async fn until_turned_off(replica: &Replica, space: Id<Space>, feature: Feature) -> TurnedOff {
+    let mut changes = watch_template(replica, space);
+    loop {
+        if let Some(space) = replica.get(space)
+            && let Err(off) = check_feature(replica, &space, feature).await
+        {
+            return off;
+        }
+        let _ = changes.next().await;
+        while changes.try_next().is_some() {}
+    }
+}
+
+/// Returns a watch of the documents from which the [`template`] of a space follows.
+pub fn watch_template(replica: &Replica, space: Id<Space>) -> Watch {
+    let subject = DocId::from(space);
+    replica.watch_where(move |changed| {
+        matches!(changed, Changed::Document(doc) if doc.kind == Template::KIND || doc == subject)
+    })
 }
 
 /// Returns the current revision of a space's template. If the template was deleted on another

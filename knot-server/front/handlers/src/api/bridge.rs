@@ -22,10 +22,12 @@ use knot_core::{
     agent::Refusal,
     id::Id,
     model::Space,
+    replica::Replica,
     wire::{self, MAX_AGENT_FRAME},
 };
+use knot_server_http::ports::resolve::until_closed;
 use knot_server_state::{
-    access::Caller,
+    access::{Caller, Feature, until_turned_off},
     app::{AgentReader, AgentWriter, App, ReachError, agent_stream},
     problem::{Code, Problem},
 };
@@ -60,13 +62,26 @@ enum End {
 
 const AGENT_LOST: &str = "lost the connection to the space's agent";
 
-/// What a stream carries.
+/// What a stream is for. It ends when the space's template no longer allows that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// Bytes. Each direction ends separately.
-    Bytes,
-    /// Frames that contain one datagram each.
-    Datagrams,
+pub(super) enum Purpose {
+    /// A feature other than ports.
+    Feature(Feature),
+    /// A connection to a TCP port.
+    Tcp(u16),
+    /// The datagrams of a UDP port.
+    Udp(u16),
+}
+
+impl Purpose {
+    /// Waits until the template of a space no longer allows this, and returns the cause.
+    pub(super) async fn disallowed(self, replica: &Replica, space: Id<Space>) -> &'static str {
+        match self {
+            Self::Feature(feature) => until_turned_off(replica, space, feature).await.message(),
+            Self::Tcp(port) => until_closed(replica, space, port, false).await,
+            Self::Udp(port) => until_closed(replica, space, port, true).await,
+        }
+    }
 }
 
 /// A connection to a space's agent, with the caller that it belongs to.
@@ -74,7 +89,7 @@ pub(super) struct Bridge {
     pub(super) app: App,
     pub(super) caller: Caller,
     pub(super) space: Id<Space>,
-    pub(super) kind: Kind,
+    pub(super) purpose: Purpose,
 }
 
 impl Bridge {
@@ -99,12 +114,13 @@ impl Bridge {
         let before = self.app.replica.get(self.space);
         let copied = async {
             let blocked = AtomicBool::new(false);
-            match self.kind {
-                Kind::Bytes => {
+            match self.purpose {
+                // Each direction of a stream of bytes ends separately.
+                Purpose::Feature(_) | Purpose::Tcp(_) => {
                     let input = copy_input(&mut stream, writer, &blocked);
                     both(copy_output(&mut sink, reader, &blocked), input).await
                 }
-                Kind::Datagrams => tokio::select! {
+                Purpose::Udp(_) => tokio::select! {
                     end = copy_datagrams_out(&mut sink, reader, &blocked) => end,
                     end = copy_datagrams_in(&mut stream, writer, &blocked) => end,
                 },
@@ -114,6 +130,7 @@ impl Bridge {
             end = copied => end,
             reason = self.app.drained() => End::Failed(reason.message()),
             why = self.caller.access_lost(&self.app, self.space) => End::Failed(why),
+            why = self.purpose.disallowed(&self.app.replica, self.space) => End::Failed(why),
         };
         let (code, reason) = match end {
             End::Client => return,

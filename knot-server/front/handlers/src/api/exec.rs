@@ -153,6 +153,7 @@ impl Bridge {
         if !self.caller.may_still_enter(&self.app, self.space.id()) {
             return Err("you may no longer enter this space: nothing was run".to_owned());
         }
+        self.check_features(&run).await?;
         Ok((run, halves))
     }
 
@@ -170,6 +171,7 @@ impl Bridge {
                 return close(sink, stream, ServerMessage::Failed(why)).await;
             }
         };
+        let feature = feature_of(&run);
         let newline = if run.terminal.is_some() { "\r\n" } else { "\n" };
         if self.caller.is_confined() {
             knot_server_rules::spaces::confined::claim_command(&mut run);
@@ -192,6 +194,8 @@ impl Bridge {
                     reason = self.app.drained() => End::Failed(reason.message().to_owned()),
                     why = self.caller.access_lost(&self.app, self.space.id()) =>
                         End::Failed(why.to_owned()),
+                    off = access::until_turned_off(&self.app.replica, self.space.id(), feature) =>
+                        End::Failed(off.to_string()),
                     () = client_idle(&activity) => End::Client,
                 }
             };
@@ -241,8 +245,7 @@ impl Bridge {
 
     /// Returns an error if the space's template disables commands, or terminals.
     async fn check_features(&self, run: &agent::CommandSpec) -> Result<(), String> {
-        let feature = if run.terminal.is_some() { Feature::Terminal } else { Feature::Exec };
-        let allowed = access::check_feature(&self.app.replica, &self.space, feature).await;
+        let allowed = access::check_feature(&self.app.replica, &self.space, feature_of(run)).await;
         allowed.map_err(|disabled| disabled.to_string())
     }
 
@@ -292,6 +295,11 @@ fn agent_lost(service: Option<&str>, why: &str) -> End {
              still be running"
         ),
     })
+}
+
+/// Returns the feature that a command needs.
+fn feature_of(run: &agent::CommandSpec) -> Feature {
+    if run.terminal.is_some() { Feature::Terminal } else { Feature::Exec }
 }
 
 /// Waits for the client's first message, and returns the command in it.

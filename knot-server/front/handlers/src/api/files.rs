@@ -18,7 +18,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    bridge::{Bridge, Kind, access_problem},
+    bridge::{Bridge, Purpose, access_problem},
     websocket::Upgrade,
 };
 use crate::api::endpoint::handlers;
@@ -71,6 +71,7 @@ async fn files(
     };
     let agent_stream::Session { reader, writer, .. } = opened.map_err(access_problem)?;
     let (reader, writer) = Recorder::files(&app, &caller, &space, reader, writer);
-    let bridge = Bridge { app, caller, space: space.id(), kind: Kind::Bytes };
+    let bridge =
+        Bridge { app, caller, space: space.id(), purpose: Purpose::Feature(Feature::Exec) };
     Ok(bridge.answer(upgrade, reader, writer))
 }

@@ -96,10 +96,10 @@ async fn open(
         note_entry(id, &app.replica.name_of(id.into()).unwrap_or_default());
     }
     let (sessions, upgrade) = (app.sessions.clone(), upgrade.limited(MAX_MESSAGE));
-    Ok(upgrade.on_upgrade(move |socket| sessions.track_future(serve(app, caller, found, socket))))
+    Ok(upgrade.on_upgrade(move |socket| sessions.track_future(serve(app, found, socket))))
 }
 
-async fn serve(app: App, caller: Caller, found: Result<SpaceConnector, String>, socket: WebSocket) {
+async fn serve(app: App, found: Result<SpaceConnector, String>, socket: WebSocket) {
     let (mut sink, mut stream) = socket.split();
     let (events, mut queue) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let last = match found {
@@ -115,7 +115,7 @@ async fn serve(app: App, caller: Caller, found: Result<SpaceConnector, String>, 
             };
             tokio::select! {
                 biased;
-                why = caller.access_lost(&app, connector.space()) => {
+                why = connector.access_lost() => {
                     Some(SshEvent::Revoked { message: why.to_owned() })
                 }
                 _ = app.drained() => None,

@@ -217,17 +217,18 @@ async fn access_lost(app: &App, mut caller: Option<Caller>, space_port: SpacePor
     let mut ticks = interval(RECHECK_INTERVAL);
     ticks.tick().await;
     loop {
-        let mut template = false;
         let is_template = |changed: &Changed| matches!(changed, Changed::Document(doc) if doc.kind == model::Template::KIND);
-        tokio::select! {
-            _ = ticks.tick() => {}
+        let template = tokio::select! {
+            // The template may have changed before the watch began.
+            _ = ticks.tick() => true,
             changed = changes.next() => {
-                template = is_template(&changed);
+                let mut template = is_template(&changed);
                 while let Some(changed) = changes.try_next() {
                     template |= is_template(&changed);
                 }
+                template
             }
-        }
+        };
         let Some(space) = app.replica.get(space_port.space) else { return };
         if let Some(before) = &caller {
             let Some(now) = before.now(app) else { return };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use knot_core::{
+    id::Id,
     model::{LocalIsolation, Port, PortAccess, Protocol, Space},
     names::Purpose,
     replica::{Doc, Replica},
@@ -142,6 +143,29 @@ impl Rules {
     /// Whether ports that the template does not declare may be opened over HTTP too.
     pub fn any(&self) -> bool {
         self.any
+    }
+}
+
+/// Waits until the template of a space no longer allows forwarding a port, and returns the cause.
+pub async fn until_closed(
+    replica: &Replica,
+    space: Id<Space>,
+    port: u16,
+    udp: bool,
+) -> &'static str {
+    let mut changes = access::watch_template(replica, space);
+    loop {
+        if let Some(space) = replica.get(space) {
+            match Rules::of(replica, &space).await {
+                Ok(rules) if rules.may_forward_port(port, udp) => {}
+                Ok(_) => {
+                    return "the space's template no longer allows this port: ask an admin to add it to `ports`";
+                }
+                Err(off) => return off.message(),
+            }
+        }
+        let _ = changes.next().await;
+        while changes.try_next().is_some() {}
     }
 }
 

@@ -26,7 +26,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::resolve::{Rules, may_forward};
+use super::resolve::{Rules, may_forward, until_closed};
 
 /// How long an agent may take to send its request, and to read the reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,6 +83,7 @@ async fn connect(app: &App, rate: &RequestRate, mut call: AgentStream) {
     tokio::select! {
         () = exchange(call, reader, writer) => {}
         () = forward_removed(app, space, port, to) => {}
+        _ = until_closed(&app.replica, to.space, to.port, false) => {}
     }
 }
 

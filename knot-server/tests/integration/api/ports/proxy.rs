@@ -189,5 +189,13 @@ async fn each_direction_of_a_tcp_connection_can_be_closed_separately() {
     fixture.apply_template("features: {terminal: false, exec: false, ssh: false}\n").await;
     assert_eq!(api_socket(&fixture, "/spaces/web/connect?port=4").await.err(), Some(403));
     let program = fixture.program;
-    assert!(api_socket(&fixture, &format!("/spaces/web/connect?port={program}")).await.is_ok());
+    let mut open =
+        api_socket(&fixture, &format!("/spaces/web/connect?port={program}")).await.unwrap();
+    fixture.apply_template("features: {ports: false}\n").await;
+    let frame = loop {
+        if let Message::Close(frame) = within(open.next()).await.unwrap().unwrap() {
+            break frame.unwrap();
+        }
+    };
+    assert!(frame.reason.contains("disables ports"), "{frame:?}");
 }

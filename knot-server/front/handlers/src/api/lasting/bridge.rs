@@ -1,7 +1,7 @@
 //! Passes the frames of one link between a WebSocket and an agent.
 //!
 //! If the server drains or loses its route, it only closes the link, and the client resumes elsewhere. If the caller
-//! loses access, it ends the stream at both ends.
+//! loses access, or the template no longer allows the stream, it ends the stream at both ends.
 
 use std::{io, net::IpAddr};
 
@@ -23,7 +23,7 @@ use knot_core::{
 use knot_lasting::{Message, Reply, with_header, without_header};
 use knot_server_rules::{review::Recorder, spaces::lasting::Right};
 use knot_server_state::{
-    access::Caller,
+    access::{Caller, Feature},
     app::{AgentReader, AgentWriter, App, agent_stream::Session},
 };
 use tokio::{
@@ -33,7 +33,10 @@ use tokio::{
 use tokio_util::io::StreamReader;
 use uuid::Uuid;
 
-use crate::api::websocket::{CLOSE_TIMEOUT, IDLE_TIMEOUT, MAX_MESSAGE, Upgrade, ended, space_end};
+use crate::api::{
+    bridge::Purpose,
+    websocket::{CLOSE_TIMEOUT, IDLE_TIMEOUT, MAX_MESSAGE, Upgrade, ended, space_end},
+};
 
 const NOT_ALLOWED: &str = "this connection may not open that: upgrade the knot command";
 
@@ -78,6 +81,7 @@ impl Bridge {
         let revoked = tokio::select! {
             biased;
             why = self.caller.access_lost(&self.app, self.space.id()) => Some(why),
+            why = self.purpose().disallowed(&self.app.replica, self.space.id()) => Some(why),
             _ = self.app.drained() => None,
             () = lost.cancelled() => None,
             refusal = self.forth(&mut from_client, &mut writer, &mut unwritten, recorder) => refusal,
@@ -97,6 +101,15 @@ impl Bridge {
             timeout(CLOSE_TIMEOUT, lost.run_until_cancelled(to_agent)),
             self.close(client, from_client, last.clone()),
         );
+    }
+
+    fn purpose(&self) -> Purpose {
+        match self.right {
+            Right::Command | Right::Files => Purpose::Feature(Feature::Exec),
+            Right::Terminal => Purpose::Feature(Feature::Terminal),
+            Right::Ssh => Purpose::Feature(Feature::Ssh),
+            Right::Port(port) => Purpose::Tcp(port),
+        }
     }
 
     fn is_command(&self) -> bool {

@@ -171,6 +171,8 @@ impl Bridge {
                     reason = self.drained_in_turn() => draining(reason, self.failover),
                     why = self.caller.access_lost(&self.app, self.space.id()) =>
                         closed(Reason::AccessLost, why),
+                    off = access::until_turned_off(&self.app.replica, self.space.id(), Feature::Terminal) =>
+                        closed(Reason::FeatureDisabled, off.message()),
                     () = client_idle(&client.activity) => End::Client,
                 }
             }

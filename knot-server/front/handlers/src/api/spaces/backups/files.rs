@@ -15,7 +15,7 @@ use knot_server_http::http::{
 };
 use knot_server_rules::spaces::backups::{find_readable, is_directory, open, problem};
 use knot_server_state::{
-    access::Caller,
+    access::{Caller, Feature, until_turned_off},
     app::App,
     problem::{Code, Problem},
 };
@@ -67,7 +67,7 @@ async fn download(
     };
     let name = path.rsplit('/').next().unwrap_or_default();
     let name: String = name.bytes().map(percent_encode_byte).collect();
-    // The body ends before its `content-length` if the data is damaged, or if the caller loses access to the space.
+    // The body ends before its `content-length` if the data is damaged, or if the caller may no longer read it.
     // The space chose the content, so no browser may render it or run it as a script.
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -78,7 +78,11 @@ async fn download(
         (header::CONTENT_LENGTH, size.to_string()),
     ];
     let revoked = async move {
-        app.drain.run_until_cancelled(caller.access_revoked(&app, space.id())).await;
+        tokio::select! {
+            () = app.drain.cancelled() => {}
+            () = caller.access_revoked(&app, space.id()) => {}
+            _ = until_turned_off(&app.replica, space.id(), Feature::Exec) => {}
+        }
         drop(slot);
     };
     Ok((headers, Body::from_stream(content.take_until(revoked))).into_response())
