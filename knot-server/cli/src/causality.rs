@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use super::address::Address;
 use super::config::ConfigDir;
-use super::text::clean;
+use super::text::{clean, short_hex};
 use knot_api::{
     BEHIND_HEADER, BEHIND_REASON_HEADER, BEHIND_URL_HEADER, BehindReason, CAUSALITY_HEADER,
     STALLED_HEADER, UNKNOWN_HOLDER,
@@ -179,8 +179,7 @@ impl CausalityStore {
 
 /// Returns the key under which files store a cluster: a hash of the API token.
 pub(crate) fn cluster_key(api_token: &str) -> String {
-    let digest = Sha256::digest(api_token.as_bytes());
-    digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+    short_hex(&Sha256::digest(api_token.as_bytes()), 16)
 }
 
 fn read(config_dir: Option<&ConfigDir>) -> Entries {

@@ -22,7 +22,7 @@ use crate::{
     ensure_running::{Entry, ensure_running},
     failure::{Exit, Failure},
     ssh_config,
-    text::clean,
+    text::{clean, short_hex},
     websocket,
 };
 
@@ -160,7 +160,7 @@ pub(crate) fn delete_keys(directory: &ConfigDir) -> Result<(), Failure> {
 
 /// Returns a file name that stands for a text.
 fn short_digest(text: &str) -> String {
-    Sha256::digest(text).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    short_hex(&Sha256::digest(text), 8)
 }
 
 /// Returns the fingerprint of a public key, as `ssh-keygen -l` prints it.

@@ -164,6 +164,11 @@ fn lines(rows: Vec<Vec<Cell>>, colour: bool) -> String {
     text
 }
 
+/// Returns the first `count` bytes of a digest in hexadecimal digits.
+pub(crate) fn short_hex(digest: &[u8], count: usize) -> String {
+    hex::encode(digest.get(..count).unwrap_or(digest))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

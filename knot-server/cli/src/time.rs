@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
+
 /// Formats a duration, such as `12s`, `1m05s`, `2h07m` or `3d04h`.
 pub(crate) fn format_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
@@ -42,54 +44,18 @@ pub(crate) fn age(then: &str, now: Option<i64>) -> String {
 /// Parses an RFC 3339 time, such as `2026-11-22T14:39:05.123Z` or `…+01:00`, into seconds since
 /// 1970.
 pub(crate) fn parse_rfc3339(text: &str) -> Option<i64> {
-    let number = |range: std::ops::Range<usize>| text.get(range)?.parse::<i64>().ok();
-    let at = days(number(0..4)?, number(5..7)?, number(8..10)?)? * 86_400
-        + number(11..13)? * 3600
-        + number(14..16)? * 60
-        + number(17..19)?;
-    let zone = text.get(19..)?.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
-    if zone.eq_ignore_ascii_case("z") {
-        return Some(at);
-    }
-    let sign = match zone.as_bytes().first()? {
-        b'+' => 1,
-        b'-' => -1,
-        _ => return None,
-    };
-    let part = |range: std::ops::Range<usize>| zone.get(range)?.parse::<i64>().ok();
-    Some(at - sign * (part(1..3)? * 3600 + part(4..6)? * 60))
+    text.parse().ok().map(Timestamp::as_second)
 }
 
 /// Parses an HTTP date, such as `Sun, 22 Nov 2026 14:39:05 GMT`, into seconds since 1970.
 pub(crate) fn parse_http_date(text: &str) -> Option<i64> {
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let number = |range: std::ops::Range<usize>| text.get(range)?.parse::<i64>().ok();
-    let name = text.get(8..11)?;
-    let month = i64::try_from(MONTHS.iter().position(|month| *month == name)?).ok()? + 1;
-    let day = days(number(12..16)?, month, number(5..7)?)?;
-    Some(day * 86_400 + number(17..19)? * 3600 + number(20..22)? * 60 + number(23..25)?)
+    let at = httpdate::parse_http_date(text).ok()?;
+    Timestamp::try_from(at).ok().map(Timestamp::as_second)
 }
 
-/// Formats seconds since 1970, such as `2026-11-22 14:39 UTC`. Returns `None` outside the years 1970 to 9999.
+/// Formats seconds since 1970, such as `2026-11-22 14:39 UTC`. Returns `None` if the year has over four digits.
 pub(crate) fn format_utc(at: i64) -> Option<String> {
-    let (today, minutes) = (at.div_euclid(86_400), at.rem_euclid(86_400) / 60);
-    let is_later = |year, month| days(year, month, 1).is_some_and(|first| first > today);
-    let year = (1970..=10_000).find(|year| is_later(*year, 1)).filter(|year| *year > 1970)? - 1;
-    let month = (1..=12).rfind(|month| !is_later(year, *month))?;
-    let day = today - days(year, month, 1)? + 1;
-    Some(format!("{year}-{month:02}-{day:02} {:02}:{:02} UTC", minutes / 60, minutes % 60))
-}
-
-/// Returns the days from 1970 to a date. Years are counted from March, so that the leap day is the
-/// last day of a year.
-fn days(year: i64, month: i64, day: i64) -> Option<i64> {
-    if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
-    let leap = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    Some(year * 365 + leap + (month * 153 + 2) / 5 + day - 1 - 719_468)
+    Some(Timestamp::from_second(at).ok()?.strftime("%Y-%m-%d %H:%M UTC").to_string())
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ impl Stamp {
         let stamp = format!("\0{}\0{}", self.size, self.modified);
         let mut hash = Sha256::digest([name, stamp.as_bytes()].concat());
         loop {
-            let digits: String = hash.iter().take(6).map(|byte| format!("{byte:02x}")).collect();
+            let digits = crate::text::short_hex(&hash, 6);
             let part = format!(".{stem}.{digits}{SUFFIX}");
             if !is_taken(&part) {
                 return part;

@@ -38,7 +38,7 @@ pub(super) async fn request_token(
     name: &str,
 ) -> Result<String, Failure> {
     check_server(client).await?;
-    let verifier = hex(&rand::random::<[u8; 32]>());
+    let verifier = hex::encode(rand::random::<[u8; 32]>());
     let mut link = address.page("/sign-in/command");
     let challenge = ApproveCommand::challenge_for(&verifier);
     link.query_pairs_mut().append_pair("name", name).append_pair("challenge", &challenge);
@@ -160,8 +160,4 @@ pub(crate) fn open_browser(url: &str) -> bool {
         browser.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         browser.spawn().is_ok()
     })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

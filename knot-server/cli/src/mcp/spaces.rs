@@ -172,8 +172,7 @@ fn key_of(call: &Call<'_>) -> String {
 /// Returns the default name of a space, which a repeated call must repeat too. Two tokens of one user can use the same key.
 fn name_for(call: &Call<'_>, key: &str) -> String {
     let digest = Sha256::new().chain_update(call.client.token()).chain_update(key).finalize();
-    let digits = String::from_iter(digest.iter().take(4).map(|byte| format!("{byte:02x}")));
-    format!("space-{digits}")
+    format!("space-{}", crate::text::short_hex(&digest, 4))
 }
 
 /// Returns what to do about a space that is not in its desired state, or not ready.

@@ -135,7 +135,7 @@ fn admit(path: &Path, hash: &str, storage: &Path) -> io::Result<bool> {
     while let length @ 1.. = file.read(&mut buffer)? {
         digest.update(buffer.get(..length).unwrap_or_default());
     }
-    if String::from_iter(digest.finalize().iter().map(|byte| format!("{byte:02x}"))) != hash {
+    if hex::encode(digest.finalize()) != hash {
         return Ok(false);
     }
     let target = storage.join(place(hash));
@@ -180,7 +180,7 @@ mod tests {
         for (content, is_stored) in [("old", false), ("one", true), ("two", true), ("six", false)] {
             let content = format!("{content}\n");
             let digest = Sha256::digest(content.as_bytes());
-            let hash = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));
+            let hash = hex::encode(digest);
             let stored = fs::read_to_string(owner.0.join(".git/lfs").join(place(&hash))).ok();
             assert_eq!(stored, is_stored.then_some(content));
         }
