@@ -28,13 +28,3 @@ pub(crate) async fn check<E: Entity>(
         format!("a different request with this idempotency key has created {what}: use a new key");
     Err(Problem::new(Code::InvalidValue, detail))
 }
-
-/// Returns whether two requests ask for the same name of a space. Up to release 0.3.0, `knot mcp` draws a new default
-/// name for each repetition, so all names of that form count as one.
-pub(crate) fn is_same_name(first: &str, repeated: &str) -> bool {
-    let is_default = |name: &str| {
-        let digits = name.strip_prefix("space-").unwrap_or_default();
-        digits.len() == 8 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
-    };
-    first == repeated || (is_default(first) && is_default(repeated))
-}

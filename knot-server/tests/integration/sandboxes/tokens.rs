@@ -343,7 +343,7 @@ async fn a_lost_home_is_named_by_a_change_of_hosts_and_by_the_review() {
 }
 
 #[tokio::test]
-async fn a_key_returns_its_space_although_an_older_mcp_draws_another_name() {
+async fn a_key_returns_its_space_only_for_the_same_name() {
     let server = start_server().await;
     let anna = anna(&server).await;
     let create = async |name: &str| {
@@ -351,6 +351,7 @@ async fn a_key_returns_its_space_although_an_older_mcp_draws_another_name() {
         fetch(request.json(&json!({"name": name, "template": "sandbox"}))).await
     };
     let first = create("space-0123abcd").await.ok();
-    assert_eq!(create("space-ffee0011").await.ok()["id"], first["id"]);
+    assert_eq!(create("space-0123abcd").await.ok()["id"], first["id"]);
+    create("space-ffee0011").await.problem("invalid_value");
     create("space-shuttles").await.problem("invalid_value");
 }

@@ -139,7 +139,7 @@ pub(super) async fn create_with(
         });
         let values = validated.unwrap_or_default();
         let fits = |space: &Space| {
-            (namesake.is_some() || repeated::is_same_name(&space.name, &wanted.name))
+            (namesake.is_some() || space.name == wanted.name)
                 && template.is_none_or(|template| template == space.template)
                 && began_with(space, files.as_ref(), source.as_ref(), &values)
         };
