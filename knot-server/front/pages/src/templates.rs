@@ -138,7 +138,9 @@ impl FieldRow {
 
     /// Returns the sign and the text of each line. The sign `@` stands for lines that are left out.
     fn signed(&self) -> impl Iterator<Item = (&str, &str)> {
-        let lines = self.lines.iter().filter(|line| !line.starts_with("@@ -1,"));
+        let is_at_top = |line: &str| matches!(line.split([' ', ',']).nth(1), Some("-0" | "-1"));
+        let lines =
+            self.lines.iter().filter(move |line| !(line.starts_with('@') && is_at_top(line)));
         lines.filter_map(|line| line.split_at_checked(1))
     }
 }
