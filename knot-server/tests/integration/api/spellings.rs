@@ -116,6 +116,35 @@ async fn an_ambiguous_template_is_refused_with_the_line_and_the_cause() {
 }
 
 #[tokio::test]
+async fn a_body_from_windows_is_read_and_other_encodings_are_refused() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let send = |body: Vec<u8>| {
+        let request = root.request(Method::POST, "/groups").body(body);
+        fetch(request.header("content-type", "application/json"))
+    };
+    let group = |name: &str| format!("{{\r\n  \"name\": \"{name}\"\r\n}}\r\n");
+    let marked = |name: &str| format!("\u{feff}{}", group(name));
+    for (name, body) in [
+        ("plain", group("plain").into_bytes()),
+        ("marked", marked("marked").into_bytes()),
+        ("little", marked("little").encode_utf16().flat_map(u16::to_le_bytes).collect()),
+        ("big", marked("big").encode_utf16().flat_map(u16::to_be_bytes).collect()),
+    ] {
+        assert_eq!(send(body).await.ok()["name"], name);
+    }
+    for (body, cause) in [
+        (marked("a").chars().map(u32::from).flat_map(u32::to_le_bytes).collect(), "UTF-32"),
+        (group("a").encode_utf16().flat_map(u16::to_le_bytes).collect(), "without a byte order"),
+        (b"{\n\"name\": \"b\xfcro\"}".to_vec(), "line 2 is not valid UTF-8"),
+    ] {
+        let problem = send(body).await.problem("malformed_request");
+        let detail = problem["detail"].as_str().unwrap();
+        assert!(detail.contains(cause) && detail.ends_with("save the text as UTF-8"), "{detail}");
+    }
+}
+
+#[tokio::test]
 async fn requests_have_the_same_grammars() {
     let server = start_server().await;
     let root = server.root().await;

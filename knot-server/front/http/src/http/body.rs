@@ -54,7 +54,15 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest<App> for Body<T, MAX> {
     async fn from_request(mut request: Request, app: &App) -> Result<Self, Problem> {
         DefaultBodyLimit::max(MAX).apply(&mut request);
         let caller = request.extensions().get::<Admitted>().copied();
-        let read = arrive(app, caller, json(request, app)).await?;
+        let mut decoded = Request::default();
+        let kind = request.headers().get(CONTENT_TYPE).map(|kind| (CONTENT_TYPE, kind.clone()));
+        decoded.headers_mut().extend(kind);
+        let bytes = arrive(app, caller, Bytes::from_request(request, app)).await?;
+        let bytes = bytes.map_err(|error| refused(error.status(), &error.body_text(), MAX))?;
+        let text = text::decode(&bytes)
+            .map_err(|error| refused(StatusCode::BAD_REQUEST, &error.to_string(), MAX))?;
+        *decoded.body_mut() = text.into();
+        let read = Json::from_request(decoded, app).await;
         let Json(value) = read.map_err(|rejection| match rejection {
             JsonRejection::MissingJsonContentType(_) => Problem::new(
                 Code::UnsupportedType,
@@ -64,22 +72,6 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest<App> for Body<T, MAX> {
         })?;
         Ok(Self(value))
     }
-}
-
-/// Reads a JSON body in any encoding that the reader of text knows.
-async fn json<T: DeserializeOwned>(request: Request, app: &App) -> Result<Json<T>, JsonRejection> {
-    let mut decoded = Request::default();
-    decoded
-        .headers_mut()
-        .extend(request.headers().get(CONTENT_TYPE).map(|kind| (CONTENT_TYPE, kind.clone())));
-    let bytes = Bytes::from_request(request, app).await?;
-    // Only plain UTF-8 begins like this. The parser of JSON reports what cannot be decoded.
-    let bytes = match bytes.as_ref() {
-        [b'{', 1..=0xff, ..] => bytes,
-        other => text::decode(other).map_or_else(|_| bytes.clone(), Bytes::from),
-    };
-    *decoded.body_mut() = bytes.into();
-    Json::from_request(decoded, app).await
 }
 
 /// A template file.
