@@ -15,7 +15,7 @@ use knot_core::{
     },
     wire::{MAX_UNAUTHENTICATED_FRAME, write_frame},
 };
-use knot_facts::backups::members::{has_keepers, set_closed};
+use knot_facts::backups::members::set_closed;
 use serde::Serialize;
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -125,12 +125,7 @@ pub(super) async fn publish(node: Node, backups: Repositories) {
             tracing::debug!(%error, "publishing the keeper's status failed");
         }
         // One of the connected servers is enough.
-        let is_chosen = node
-            .net
-            .links()
-            .linked()
-            .into_iter()
-            .all(|peer| peer > node.replica.me() || !has_keepers(&node.replica, peer));
+        let is_chosen = node.net.links().linked().into_iter().all(|peer| peer > node.replica.me());
         if is_chosen && let Err(error) = keepers::replace_compromised_key(node.net.keyring()).await
         {
             tracing::warn!(%error, "replacing the password of the copies on keepers failed");

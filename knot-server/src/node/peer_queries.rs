@@ -82,7 +82,7 @@ enum PeerQuery {
     Rescue {
         space: Id<Space>,
         user: Id<User>,
-        /// Whether to serve only the unused volumes, also if the space runs. Older releases ignore this.
+        /// Whether to serve only the unused volumes, also if the space runs.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         only_unused: bool,
     },
@@ -234,7 +234,7 @@ pub(super) async fn ask_home(
     ask(net, home, &PeerQuery::Home(query)).await
 }
 
-/// Asks the home of a space for the log of a service. Older releases send nothing.
+/// Asks the home of a space for the log of a service.
 pub(super) async fn ask_for_service_log(
     net: &Net,
     home: ServerId,
@@ -254,7 +254,7 @@ pub(super) async fn ask_for_files(
     open_session(net, home, PeerQuery::Rescue { space, user, only_unused }).await
 }
 
-/// Asks the home of a space for a way into a service. Releases up to 0.3 do not answer.
+/// Asks the home of a space for a way into a service.
 pub(super) async fn ask_for_service(
     net: &Net,
     home: ServerId,
@@ -277,7 +277,7 @@ async fn open_session(
     Ok((Box::new(receive), Box::new(send)))
 }
 
-/// Asks a home why a space could not start again. Releases up to 0.2 do not answer.
+/// Asks a home why a space could not start again.
 pub(super) async fn ask_for_obstacle(
     net: &Net,
     home: ServerId,
@@ -332,7 +332,7 @@ async fn exchange<T: DeserializeOwned>(
     timeout(QUERY_TIMEOUT, exchange).await?
 }
 
-/// Sends this server's pulse to a peer, and notes that of the peer. Releases up to 0.3.0 do not answer.
+/// Sends this server's pulse to a peer, and notes that of the peer.
 pub(super) async fn exchange_pulses(node: &Node, peer: ServerId) {
     let query = PeerQuery::Pulse { pulse: Box::new(own_pulse(&node.replica)) };
     if let Ok(pulse) = exchange::<Pulse>(&node.net, peer, query).await {
@@ -354,12 +354,12 @@ pub(super) async fn has_caught_up(net: &Net, peer: ServerId) -> bool {
     exchange(net, peer, PeerQuery::CatchUp).await.unwrap_or(false)
 }
 
-/// Requests a trial of a peer's engines, and returns the number of the request. Releases up to 0.2 do not answer.
+/// Requests a trial of a peer's engines, and returns the number of the request.
 pub(super) async fn request_trial(net: &Net, peer: ServerId) -> Option<u64> {
     exchange(net, peer, PeerQuery::Trial).await.ok()?
 }
 
-/// Returns a server's lines in the journal of a space, and its copies. Releases up to 0.2 do not answer, and 0.3 has no copies.
+/// Returns a server's lines in the journal of a space, and its copies.
 pub(super) async fn fetch_journal(
     net: &Net,
     server: ServerId,
@@ -439,7 +439,6 @@ pub(super) async fn wait_for_members(net: &Net, changes: &CausalityToken) {
 pub(super) async fn fetch_space(node: &Node, space: Id<Space>) {
     let ask = |peer| async move {
         let heads = exchange(&node.net, peer, PeerQuery::SpaceHeads { space }).await;
-        // An older server closes the stream.
         Some((peer, heads.unwrap_or(None::<Vec<ChangeHash>>)?))
     };
     let asked: FuturesUnordered<_> = node.net.links().linked().into_iter().map(ask).collect();

@@ -10,7 +10,7 @@ mod former_archives;
 pub mod former_names;
 pub(crate) mod former_owners;
 pub mod inside;
-pub(crate) mod kept;
+mod kept;
 pub mod lasting;
 pub mod lifecycle;
 pub mod lifetime;

@@ -34,8 +34,7 @@ pub enum BehindReason {
     Unreachable,
     /// Their holder was removed or restored from a backup, and no other server has them.
     Lost,
-    /// The server cannot store them. It sends [`STALLED_HEADER`], and the reason `slow`, which older
-    /// clients know.
+    /// The server cannot store them. It sends [`STALLED_HEADER`], and the reason `slow`.
     Stalled,
 }
 

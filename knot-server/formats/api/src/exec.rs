@@ -54,7 +54,6 @@ pub struct Open {
     /// The signal 9 does the same at once. The last message is then the exit by signal 9, or `failed` if some still run.
     ///
     /// Such a command ends with its first process: programs that it leaves in the background keep running.
-    /// Older servers and agents ignore the field, so send the signal 9 too when the time has passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
 }

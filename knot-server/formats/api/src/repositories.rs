@@ -17,8 +17,7 @@ pub struct NewRepository {
     /// The path of the `devcontainer.json` to use, if the repository has several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<String>,
-    /// The template, instead of the request's `template`. A server that is too old for repositories
-    /// then refuses the request, instead of creating an empty space.
+    /// The template, instead of the request's `template`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub template: Option<String>,
     /// An access token for the repository. It is stored as a secret of the caller, for this repository

@@ -25,8 +25,8 @@ const MAX_NAME_LEN: usize = 32;
 const MAX_SERVICE_LEN: usize = 253;
 
 async fn ask<T: DeserializeOwned>(app: &App, space: &Doc<Space>, query: Query) -> Option<T> {
-    // For an older agent, each query would count as use.
-    report(app, space).filter(|report| report.answers_queries)?;
+    // A page does not wait for an agent that is not connected.
+    report(app, space)?;
     let exchange = async {
         let mut session =
             agent_stream::open_ready(&*app.reach, space.id(), &query.open()).await.ok()?;

@@ -16,11 +16,7 @@ actions.set("create", async (form, { description, note, token, token_user, ...bo
     refresh().catch(() => {});
     throw new Problem({ detail: "The repository has changed. Check the form, then create the space." });
   }
-  // A server that is too old for repositories refuses a request without `template`.
-  if (body.repository) {
-    Object.assign(body.repository, { template: body.template, token, token_user });
-    delete body.template;
-  }
+  if (body.repository) Object.assign(body.repository, { token, token_user });
   // If the second request fails and the form is sent again, the space must not be created twice.
   form.dataset.created ||= (await callOnce(form, "POST", form.dataset.path, body)).id;
   const path = encodeURIComponent(form.dataset.created);

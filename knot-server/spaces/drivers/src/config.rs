@@ -51,7 +51,6 @@ pub struct DriverConfig {
     docker: EngineSection,
     podman: EngineSection,
     nomad: nomad::config::Section,
-    /// Earlier releases refuse even an empty section.
     #[serde(skip_serializing_if = "OutboundSettings::is_empty")]
     outbound: OutboundSettings,
 }

@@ -100,7 +100,7 @@ pub struct Held {
     pub images: Vec<Item>,
     /// Why the keeper lacks an image that the space needs.
     pub failure: Option<String>,
-    /// When the keeper began to fetch the images that it lacks, by its clock. Keepers of 0.3 do not say.
+    /// When the keeper began to fetch the images that it lacks, by its clock.
     pub fetching_since: Option<Timestamp>,
 }
 

@@ -138,7 +138,7 @@ impl Lfs<'_> {
         if let Some(offer) = self.open(operation, object) {
             return Ok(offer);
         }
-        // A server of an earlier release has answered the batch, or one with a data key that has not arrived here.
+        // The server that has answered the batch may have a data key that has not arrived here.
         let offer = self.ask(operation, slice::from_ref(object)).await?.pop();
         offer.filter(|offer| offer.error.is_none()).ok_or_else(|| Refusal::failed(MISSING))
     }

@@ -155,7 +155,7 @@ fn own_system() -> Tree {
     Tree::Volume(SystemVolume::Current("").to_string())
 }
 
-/// Asks the agent of a running space for its pulse. Fails if the agent is too old.
+/// Asks the agent of a running space for its pulse.
 pub(crate) async fn pulse(context: &Context, id: Id<Space>) -> Result<Pulse, Failure> {
     let streams = context.net.agents().open(id.uuid()).await?;
     let (_send, mut reply) = stream::request(streams, Request::Trees, Scope::default()).await?;

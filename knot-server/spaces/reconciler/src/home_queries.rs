@@ -99,9 +99,7 @@ impl HomeQueryServer {
     /// Like [`Self::copy`], until the target has all or is gone. The target may [add lanes](Self::add_lane).
     pub async fn send_files(&self, request: CopyRequest, streams: Streams) {
         let (mut send, receive) = lanes::wrap(streams);
-        if let Some(id) = request.lanes() {
-            self.0.departures.insert(id, &send);
-        }
+        self.0.departures.insert(request.lanes(), &send);
         let closed = send.stopped();
         let is_sent = tokio::select! {
             sent = transfer::serve(&self.0, request, &mut send, receive) => sent.is_ok(),

@@ -351,7 +351,9 @@ async fn publish_status(context: Arc<Context>) {
                 nodes: snapshot.nodes.values().flatten().cloned().collect(),
                 restored,
                 memory: context.options.memory,
+                // Servers of 0.4.0 read the features for more than `needs`, so no name may leave the list.
                 features: Template::FEATURES.iter().map(ToString::to_string).collect(),
+                // Servers of 0.4.0 refuse some requests for a home that lacks these two.
                 knows_copies: true,
                 exchanges_volumes: true,
                 stale_spaces: snapshot.stale_spaces.clone(),

@@ -49,8 +49,7 @@ pub(crate) async fn run(config: &Config, options: &Doctor) -> Result<ExitCode, F
     let overview = overview(config).await?;
     let mut findings = overview.findings();
     findings.extend(list(&trials, TrialState::Unanswered).as_deref().map(unanswered));
-    // An older server does not know the question.
-    let steps = control::checklist(&config.data).await.unwrap_or_default();
+    let steps = control::checklist(&config.data).await?;
     if options.json {
         println!(
             "{:#}",
@@ -93,8 +92,6 @@ fn unanswered(engines: &str) -> Finding {
         severity: Severity::Warning,
         what: format!("These trials have returned no result: {engines}."),
         effect: "A blocked path or a missing protection may go unnoticed.".to_owned(),
-        remedy:
-            "Run `knot-server doctor --trial` on these servers. Releases before 0.3 have no trial."
-                .to_owned(),
+        remedy: "Run `knot-server doctor --trial` on these servers.".to_owned(),
     }
 }

@@ -5,9 +5,7 @@ use std::fs;
 use knot_backups::keepers;
 use knot_core::{
     generation::Generation,
-    model::{
-        KeeperStatus, ServerStatus, Snapshot, SnapshotRef, Source, Space, SpaceBackups, SpaceStatus,
-    },
+    model::{KeeperStatus, Snapshot, SnapshotRef, Source, Space, SpaceBackups, SpaceStatus},
     net::AgentRoute,
 };
 use serde_json::{Value, json};
@@ -28,8 +26,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// beta has no record as a keeper, like a server of release 0.2.
-    async fn with_old_beta() -> Self {
+    async fn start() -> Self {
         let (cluster, lost) =
             (Cluster::start().await, start_server_named("lost", &["docker"]).await);
         let (alpha, root) = (&cluster.a, cluster.a.root().await);
@@ -44,17 +41,13 @@ impl Scene {
         linked.disconnect().await;
         keepers::set_enabled(alpha.app.keys.keyring(), alpha.author(), true).await.unwrap();
         let scene = Self { cluster, lost, root, id };
-        scene.upgrade(&scene.cluster.a).await;
+        for server in scene.cluster.servers() {
+            scene.add_keeper(server).await;
+        }
         scene
     }
 
-    async fn start() -> Self {
-        let scene = Self::with_old_beta().await;
-        scene.upgrade(&scene.cluster.b).await;
-        scene
-    }
-
-    async fn upgrade(&self, server: &Server) {
+    async fn add_keeper(&self, server: &Server) {
         let (id, alpha) = (server.replica.me(), &self.cluster.a.replica);
         server
             .replica
@@ -63,17 +56,6 @@ impl Scene {
             .unwrap();
         self.cluster.sync().await;
         wait_until(alpha, || keepers::status(alpha, id).is_some()).await;
-    }
-
-    async fn set_version(&self, Server { replica, .. }: &Server, version: &str) {
-        let (id, alpha) = (replica.me(), &self.cluster.a.replica);
-        let mut status: ServerStatus = replica.record(id.document(), id).unwrap();
-        version.clone_into(&mut status.version);
-        replica.publish_record(id.document(), &status).await.unwrap();
-        wait_until(alpha, || {
-            alpha.record::<ServerStatus>(id.document(), id).as_ref() == Some(&status)
-        })
-        .await;
     }
 
     /// Writes the next snapshot of `dev` to a keeper.
@@ -203,31 +185,4 @@ async fn a_space_continues_again_if_its_new_home_is_lost_before_the_restore() {
     scene.set_reachable(beta, false);
     scene.accept(&scene.offer().await).await.ok();
     scene.assert_placed(3, alpha, &snapshot);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_old_server_gets_no_space_whose_files_are_on_a_keeper() {
-    let scene = Scene::with_old_beta().await;
-    let snapshot = scene.keep_on(&scene.cluster.a).await;
-    scene.recover(json!({"server": "beta"})).await.problem("no_engine");
-    scene.recover(json!({})).await.ok();
-    scene.root.post("/spaces/dev/move", json!({"server": "beta"})).await.problem("no_engine");
-    scene.assert_placed(2, &scene.cluster.a, &snapshot);
-    let copy = scene.root.post("/spaces/dev/backups/latest/restore", json!({"name": "copy"})).await;
-    assert_eq!(copy.ok()["home"], "alpha");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_copies_of_a_downgraded_keeper_are_offered_only_after_its_upgrade() {
-    let scene = Scene::start().await;
-    let [alpha, beta] = scene.cluster.servers();
-    let older = scene.keep_on(alpha).await;
-    let newer = scene.keep_on(beta).await;
-    scene.set_version(beta, "0.2.0").await;
-    assert_eq!(scene.offer().await["snapshot"], older.id);
-    let named = scene.recover(json!({"snapshot": newer.id})).await;
-    let refusal = named.problem("upstream_failed").to_string();
-    assert!(refusal.contains("beta, which runs a version without keepers"), "{refusal}");
-    scene.set_version(beta, "0.3.0").await;
-    assert_eq!(scene.offer().await["snapshot"], newer.id);
 }

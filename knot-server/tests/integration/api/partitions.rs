@@ -1,6 +1,5 @@
 //! Requests about one space on both sides of a partition.
 
-use knot_core::model::{Placement, ServerStatus};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -100,17 +99,4 @@ async fn a_copy_that_never_ran_leaves_neither_a_notice_nor_a_conflict() {
     assert_eq!((&space["conflicts"], &space["other_copies"]), (&json!([]), &Value::Null));
     assert_eq!(space["empty_volumes"], false);
     a.post("/spaces/dev/restore-copy", json!({})).await.problem("not_found");
-}
-
-#[tokio::test]
-async fn the_copy_of_an_older_server_loses() {
-    let (mut cluster, [a, _]) = start().await;
-    let (older, me) = (&cluster.b.replica, cluster.b.replica.me());
-    let status = ServerStatus { knows_copies: false, ..older.record(me.document(), me).unwrap() };
-    older.publish_record(me.document(), &status).await.unwrap();
-    cluster.partition().await;
-    let space = cluster.a.space(create(&a, "key").await["id"].as_str().unwrap());
-    // This is the largest placement that an older server gives to a new space.
-    assert!(space.placement > Placement { term: 2, server: me });
-    assert_eq!(space.volumes_reset_at, space.placement);
 }

@@ -77,7 +77,7 @@ pub(super) async fn page(browser: &Client, path: &str) -> String {
     response.text
 }
 
-/// Makes a server report no features, as one of an earlier release does.
+/// Makes a server report no features, so that it lacks each one that a template needs.
 pub(super) async fn make_old(server: &Server) {
     let status = ServerStatus { platforms: vec!["docker".to_owned()], ..ServerStatus::default() };
     let id = Id::<model::Server>::from_uuid(server.replica.me().0);
@@ -323,8 +323,6 @@ async fn only_homes_with_the_features_get_the_space_and_its_checkout_counts_as_d
     make_old(&cluster.a).await;
     let refused = a.post("/spaces", json!({"repository": {"url": APP}})).await.problem("no_engine");
     assert!(text(&refused["detail"]).contains("needs repositories, services"), "{refused}");
-    // The space still needs them if its template no longer does.
-    a.create_template("any").await;
     a.post("/spaces/app/move", json!({"server": "beta"})).await.problem("no_engine");
     let recover = json!({"force": true, "volumes": "empty"});
     a.post("/spaces/app/recover", recover).await.problem("no_engine");

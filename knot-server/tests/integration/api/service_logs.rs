@@ -54,10 +54,10 @@ async fn the_log_of_a_service_has_the_rights_of_the_log_of_its_space() {
 }
 
 #[tokio::test]
-async fn an_older_home_never_sends_the_log_of_the_space_instead() {
+async fn a_home_that_sends_no_log_is_reported() {
     let (_server, root, _) = server_with_service().await;
-    let problem = root.get("/spaces/web/services/old/logs").await.problem("agent_unreachable");
-    assert!(problem.to_string().contains("older release"), "{problem}");
+    let problem = root.get("/spaces/web/services/silent/logs").await.problem("agent_unreachable");
+    assert!(problem.to_string().contains("has sent no log"), "{problem}");
 }
 
 #[tokio::test]

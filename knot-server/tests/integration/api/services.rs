@@ -20,7 +20,7 @@ async fn the_restart_of_a_service_names_its_start_and_only_owners_empty_volumes(
     server.publish_status(&id, status.clone()).await;
     root.post(RESTART, json!({})).await.problem("not_running");
     root.post("/spaces/web/start", json!({})).await.ok();
-    // An older home would never act on the request.
+    // The home acts only on a service whose state it has recorded.
     root.post(RESTART, json!({})).await.problem("not_supported");
     let unknown = root.post("/spaces/web/services/x/restart", json!({})).await.problem("not_found");
     assert!(unknown.to_string().contains("expected one of db"), "{unknown}");

@@ -72,8 +72,6 @@ async fn a_reset_is_announced_before_it_happens() {
 async fn old_home() {
     let cluster = Cluster::start().await;
     let [a, _] = cluster.admins().await;
-    a.apply("name: plain\nplatform: docker\nimage: one\n").await.ok();
-    a.post("/spaces", json!({"name": "there", "template": "plain", "server": "beta"})).await.ok();
     a.apply(KEPT).await.ok();
     a.post("/spaces", json!({"name": "dev", "template": "kept", "server": "alpha"})).await.ok();
     make_old(&cluster.b).await;
@@ -87,5 +85,4 @@ async fn old_home() {
     a.post("/spaces/dev/recover", recovery).await.problem("no_engine");
     a.post("/spaces/dev/move", json!({"server": "beta"})).await.problem("no_engine");
     assert_eq!(a.get("/spaces/dev").await.ok()["home"], Value::from("alpha"));
-    a.post("/spaces/there/copy", json!({"name": "twin"})).await.problem("not_supported");
 }

@@ -289,16 +289,15 @@ async fn server_with_confined_space() -> (Server, Client, Client, String) {
 }
 
 #[tokio::test]
-async fn a_new_terminal_states_its_creator_also_for_older_versions() {
+async fn a_new_terminal_states_its_creator() {
     let (server, root, bot, _) = server_with_confined_space().await;
     let (directory, keyring) =
         (server.directory.path().join("journals"), server.app.keys.keyring().clone());
     server.app.journals.get_or_init(|| Journals::new(directory, keyring));
     let mut open = Vec::new();
-    for (client, expected) in [
-        (&root, (TerminalCreator::User, "job")),
-        (&bot, (TerminalCreator::ConfinedToken, "token: job")),
-    ] {
+    for (client, expected) in
+        [(&root, (TerminalCreator::User, "job")), (&bot, (TerminalCreator::ConfinedToken, "job"))]
+    {
         let socket = view(&server, client, None, json!({"name": "job"})).await;
         let (agent, attach) = attached(&server, None, 0).await;
         let new = attach.create.unwrap();
@@ -314,7 +313,7 @@ async fn a_new_terminal_states_its_creator_also_for_older_versions() {
 
 #[tokio::test]
 async fn a_deleted_token_ends_the_terminals_that_it_created_whatever_their_names() {
-    /// An entry of an agent's list, in any version.
+    /// An entry of an agent's list, also in a later version.
     #[derive(serde::Serialize)]
     struct Entry {
         id: Uuid,
@@ -323,15 +322,12 @@ async fn a_deleted_token_ends_the_terminals_that_it_created_whatever_their_names
         size: agent::TerminalSize,
         viewers: u32,
         since: Timestamp,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        creator: Option<&'static str>,
+        creator: &'static str,
     }
     let list = [
-        (1, "token: of the owner", Some("User")),
-        (2, "shell", None),
-        (3, "newer", Some("Future")),
-        (4, "renamed", Some("ConfinedToken")),
-        (5, "token: older", None),
+        (1, "token: of the owner", "User"),
+        (2, "newer", "Future"),
+        (3, "renamed", "ConfinedToken"),
     ];
     let list = Vec::from(list.map(|(id, name, creator)| {
         let (id, since) = (Uuid::from_u128(id), Timestamp(0));
@@ -341,7 +337,7 @@ async fn a_deleted_token_ends_the_terminals_that_it_created_whatever_their_names
     root.post("/spaces/web/start", json!({})).await.ok();
     let agent = async {
         let end = |id| Open::End(Uuid::from_u128(id));
-        for expected in [Open::Terminals, end(4), end(5), agent::query::Query::EndConfined.open()] {
+        for expected in [Open::Terminals, end(3), agent::query::Query::EndConfined.open()] {
             let (_, mut agent) = server.agents.next_session().await;
             let open: Open =
                 within(wire::read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap().unwrap();

@@ -19,7 +19,7 @@ fn a_space_has_no_copy_then_one_on_a_keeper_and_then_one_in_the_store() {
     assert_off("keepers are turned off");
 
     site.knot("keepers on");
-    site.wait_for_files("full, draining, too old, or outside the template's zones");
+    site.wait_for_files("full, draining, or outside the template's zones");
     site.cluster.wait_for_doctor(0, "only one copy");
     site.cluster.write(1, "its-database-works");
     assert!(!site.has_any(1));

@@ -36,8 +36,7 @@ impl Question {
     }
 }
 
-/// Returns the items that the server of a data directory lacks. `None` if no server runs there, or an
-/// older one that does not know the question.
+/// Returns the items that the server of a data directory lacks. `None` if no server runs there.
 pub async fn lacking(
     dir: &Path,
     items: &[InventoryItem],
@@ -64,5 +63,8 @@ async fn ask(dir: &Path, items: &[InventoryItem]) -> io::Result<Option<Vec<bool>
     let inventory = BASE64_STANDARD.encode(wire::encode(&items).map_err(io::Error::other)?);
     stream.write_all((serde_json::to_string(&Question { inventory })? + "\n").as_bytes()).await?;
     let reply = read_line(&mut stream, MAX_REPLY_LEN).await?;
-    Ok(if reply.is_empty() { None } else { Some(serde_json::from_str(&reply)?) })
+    if reply.is_empty() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(Some(serde_json::from_str(&reply)?))
 }

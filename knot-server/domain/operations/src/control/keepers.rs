@@ -1,6 +1,6 @@
-//! Requests about keepers. Older servers do not know them, and close the connection.
+//! Requests about keepers.
 
-use std::{io, path::Path};
+use std::path::Path;
 
 use knot_core::id::ServerId;
 use knot_server_monitoring::health::keepers::{
@@ -40,18 +40,17 @@ pub enum Handoff {
 
 /// Returns the spaces that would have one copy if the server stopped now.
 pub async fn outstanding(dir: &Path, step: Handoff) -> Result<Outstanding, Error> {
-    let reply = ask(dir, KeeperRequest::OutstandingCopies(step)).await;
-    if matches!(step, Handoff::Continue) { reply } else { reply.or_else(if_older) }
+    ask(dir, KeeperRequest::OutstandingCopies(step)).await
 }
 
 /// Returns what the removal of each server would give up, with its id and name.
 pub async fn losses(dir: &Path) -> Result<Vec<(ServerId, Option<String>, Losses)>, Error> {
-    ask(dir, KeeperRequest::LostCopies).await.or_else(if_older)
+    ask(dir, KeeperRequest::LostCopies).await
 }
 
 /// Requests a drill of keepers. Returns `false` if they are not in use.
 pub async fn request_drill(dir: &Path) -> Result<bool, Error> {
-    ask(dir, KeeperRequest::DrillKeepers).await.or_else(if_older)
+    ask(dir, KeeperRequest::DrillKeepers).await
 }
 
 /// Returns the progress of the last requested drill.
@@ -62,14 +61,4 @@ pub async fn drill_round(dir: &Path) -> Result<Round, Error> {
 async fn ask<T: DeserializeOwned>(dir: &Path, request: KeeperRequest) -> Result<T, Error> {
     let reply: Result<T, String> = call(dir, &request, EXCHANGE_TIMEOUT).await?;
     reply.map_err(Error::Refused)
-}
-
-/// Returns the empty reply for a server that has no keepers yet.
-fn if_older<T: Default>(error: Error) -> Result<T, Error> {
-    match error {
-        Error::Failed { source, .. } if source.kind() == io::ErrorKind::UnexpectedEof => {
-            Ok(T::default())
-        }
-        error => Err(error),
-    }
 }

@@ -1,4 +1,4 @@
-//! Questions about the set-up of a cluster. Older servers do not know them.
+//! Questions about the set-up of a cluster.
 
 use knot_server_state::host::Host;
 use serde::{Deserialize, Serialize};

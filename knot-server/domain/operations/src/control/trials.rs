@@ -1,6 +1,6 @@
 //! The request of `knot-server doctor` for a trial of all engines, and its reply.
 
-use std::{io, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -41,12 +41,7 @@ pub enum TrialState {
     Unavailable,
 }
 
-/// Requests the trials, and waits for them. A server of an older release returns none.
+/// Requests the trials, and waits for them.
 pub async fn run(dir: &Path, force_trials: bool) -> Result<Vec<EngineTrial>, Error> {
-    match call(dir, &TrialRequest { force_trials }, TRIAL_TIMEOUT).await {
-        Err(Error::Failed { source, .. }) if source.kind() == io::ErrorKind::UnexpectedEof => {
-            Ok(Vec::new())
-        }
-        reply => reply,
-    }
+    call(dir, &TrialRequest { force_trials }, TRIAL_TIMEOUT).await
 }

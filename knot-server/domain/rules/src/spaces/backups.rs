@@ -68,7 +68,7 @@ pub async fn restore(
     let snapshot = find(app, caller, &space, backup)?;
     let space = to_change(app, caller, key, SpaceAction::Volumes)?;
     check_home(app, &space)?;
-    kept::check(app, space.placement.server, &snapshot.reference)?;
+    kept::check(app, &snapshot.reference)?;
     check_can_restart(app, &space, space.placement.server).await?;
     check_with_home(app, &space).await?;
     // A space must not give up its files for a backup that does not open.
@@ -94,9 +94,7 @@ pub async fn restore_as(
 ) -> Result<Created, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     let snapshot = find(app, caller, &space, backup)?;
-    if let Some(problem) = kept::out_of_reach(app, &snapshot.reference) {
-        return Err(problem);
-    }
+    kept::check(app, &snapshot.reference)?;
     let new = duplicate::request_like(app, caller, &space, name).await?;
     let work = newer_work::of(app, &space, &snapshot);
     let home = work.as_ref().and_then(|work| newer_work::home_for(app, caller, &space, work));
@@ -153,7 +151,7 @@ pub fn problem(app: &App, snapshot: &SnapshotRef, error: &volumes::Error) -> Pro
         };
         return Problem::new(Code::NotFound, format!("{error}: {hint}see `knot backup files`"));
     }
-    if let Some(problem) = kept::out_of_reach(app, snapshot) {
+    if let Err(problem) = kept::check(app, snapshot) {
         return problem;
     }
     tracing::error!(%error, "reading a backup failed");

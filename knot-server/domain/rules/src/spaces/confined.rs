@@ -5,7 +5,6 @@
 //! volumes that are attached elsewhere, are not confined. After a take-over, the space joins its
 //! owner's network at its next start.
 
-mod compat;
 pub mod lapsed;
 
 use std::time::Duration;
@@ -90,7 +89,6 @@ pub async fn take_over(app: &App, caller: &Caller, key: &str) -> Result<Committe
 /// Makes a new terminal one of a confined token, so that it ends with the token.
 pub fn claim_terminal(new: &mut NewTerminal) {
     new.creator = TerminalCreator::ConfinedToken;
-    new.name = compat::marked(&new.name);
 }
 
 /// Makes a command one of a confined token, so that all its processes end with the token.
@@ -137,11 +135,11 @@ async fn end_in(app: &App, space: &Doc<Space>) -> bool {
     matches!(timeout(END_TIMEOUT, ended).await, Ok(Some(true)))
 }
 
-/// Hangs up the terminals of confined tokens. Older agents support only this.
+/// Hangs up the terminals of confined tokens. That works also where the agent cannot find their processes.
 async fn end_terminals(app: &App, space: Id<Space>) -> Option<()> {
     let mut list = open_ready(&*app.reach, space, &Open::Terminals).await.ok()?.reader;
     let mut terminals: Vec<TerminalInfo> = read_frame(&mut list, MAX_AGENT_FRAME).await.ok()??;
-    terminals.retain(|one| compat::creator(one) == TerminalCreator::ConfinedToken);
+    terminals.retain(|one| one.creator == TerminalCreator::ConfinedToken);
     for terminal in terminals {
         open_ready(&*app.reach, space, &Open::End(terminal.id)).await.ok();
     }

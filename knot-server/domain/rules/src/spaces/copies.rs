@@ -10,15 +10,13 @@
 //! instead would make the winner's backups count as the newest.
 //!
 //! If all possible homes share one engine, the create resets nothing, so the volumes follow the
-//! winner. A winner that finds the other copy there raises the term. A server that cannot reset
-//! creates spaces in term 1 or 2. While such a server is unreachable, the others use term 3, so
-//! that it loses.
+//! winner. A winner that finds the other copy there raises the term.
 
 use knot_api::{OtherCopy, RestoreCopy};
 use knot_backups::volumes::newer_work::pending;
 use knot_core::{
     id::ServerId,
-    model::{Placement, Server, ServerStatus, Space, SpaceStatus, Template, Volume, VolumeStatus},
+    model::{Placement, Space, SpaceStatus, Template, Volume, VolumeStatus},
     replica::{Committed, Doc},
 };
 use knot_engine::Platform;
@@ -34,33 +32,14 @@ use knot_server_state::{
 
 use super::{change, former_archives, newer_work, place, start::template_deleted, to_change};
 
-/// A term above those in which servers without [`ServerStatus::knows_copies`] create spaces.
-const TERM_ABOVE_OLDER_SERVERS: u64 = 3;
-
 /// Returns the placement of a new space with an idempotency key, if it needs volumes of its own. It
 /// needs none if every possible home has the same engine: all copies then use the same files.
 pub(super) fn first_placement(app: &App, template: &Template, home: ServerId) -> Option<Placement> {
     let shares = |other: &ServerId| {
         *other == home || share_engine(&app.replica, &template.platform, home, *other)
     };
-    if place::candidates(app, template).iter().all(shares) {
-        return None;
-    }
-    // The copy of an older server must not win, because it would continue with this copy's volumes.
-    let is_older_rival = |server: ServerId| {
-        app.reachability(server) != Reachability::Reachable && is_older(app, server)
-    };
-    let mut servers = app.replica.list::<Server>().into_iter();
-    let has_older_rival = servers.any(|server| is_older_rival(ServerId(server.id().uuid())));
-    Some(Placement {
-        term: if has_older_rival { TERM_ABOVE_OLDER_SERVERS } else { 1 },
-        server: home,
-    })
-}
-
-fn is_older(app: &App, server: ServerId) -> bool {
-    let status = app.replica.record::<ServerStatus>(server.document(), server);
-    status.is_some_and(|status| !status.knows_copies)
+    let needs_own = !place::candidates(app, template).iter().all(shares);
+    needs_own.then_some(Placement { term: 1, server: home })
 }
 
 /// A copy of a space that has run on a member of the cluster, and whose files the space does not use.
@@ -124,10 +103,6 @@ pub async fn restore(
     if app.reachability(server) != Reachability::Reachable {
         let detail = format!("{name} has the files, but is unreachable: wait until it is back");
         return Err(Problem::new(Code::HomeUnreachable, detail));
-    }
-    if is_older(app, server) {
-        let detail = format!("{name} has the files, but cannot restore them: upgrade that server");
-        return Err(Problem::new(Code::NotSupported, detail));
     }
     place::check_home(app, &server.to_string(), &template)?;
     check_isolation(app, caller, space.template, server)?;

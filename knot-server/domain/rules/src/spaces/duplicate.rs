@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use knot_api::{CopySpace, CreateSpace, NewRepository};
 use knot_core::{
-    id::Id,
-    model::{self, Server, ServerStatus, Space, SpaceStatus},
+    model::{self, Space, SpaceStatus},
     replica::Doc,
     secrets::SecretLocation,
 };
@@ -24,9 +23,6 @@ use super::{
 };
 use crate::merge::unreadable;
 
-/// The feature of the servers that can make a copy.
-const FEATURE: &str = "persist";
-
 /// Creates a space on the home of another one. The home then copies the files.
 pub async fn copy(
     app: &App,
@@ -41,7 +37,6 @@ pub async fn copy(
     let refuse = |code, why: &str| Err(Problem::new(code, format!("cannot copy {name}: {why}")));
     let (server, template) = (server_name(app, home), app.replica.get(space.template));
     let status = app.replica.record::<SpaceStatus>(space.id(), home).unwrap_or_default();
-    let about_home = app.replica.record::<ServerStatus>(Id::<Server>::from_uuid(home.0), home);
     if space.owner() != caller.user {
         return refuse(
             Code::Forbidden,
@@ -53,11 +48,6 @@ pub async fn copy(
         return refuse(
             Code::HomeUnreachable,
             &format!("its home {server} is unreachable; try again later"),
-        );
-    } else if !about_home.is_some_and(|about| about.features.contains(FEATURE)) {
-        return refuse(
-            Code::NotSupported,
-            &format!("its home {server} is too old; ask an admin to upgrade it"),
         );
     } else if space.moving_to().is_some() {
         return refuse(Code::InvalidValue, "it is being moved; try again afterwards");

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use futures_util::future::{OptionFuture, join};
 use knot_api::{CreateSpace, NewRepository};
-use knot_backups::keepers::keeper_of;
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -109,17 +108,14 @@ pub(super) async fn create_with(
     let key = key.map(|key| Id::from_natural_key(&[b"space", creator.as_bytes(), key]));
     let named =
         asked.as_ref().and_then(|asked| asked.template.as_deref()).unwrap_or(&wanted.template);
-    let needs = |template: &Template, ttl| needs_of_new(template, confined_to, ttl, files.as_ref());
     let mut present = Vec::new();
     if key.is_none_or(|id| app.replica.get(id).is_none()) {
         // An earlier attempt may have chosen another home, by the loads of that time.
         let earlier = OptionFuture::from(key.map(|id| app.cluster.fetch_space(id)));
-        // The checks below report why a request has no template or no valid time to live.
+        // The checks below report why a request has no template.
         let homes = Box::pin(async {
             let template = &template_for(app, caller, named, source.as_ref()).ok()?;
-            let needed =
-                &needs(template, lifetime::of_new_space(caller, template, wanted.ttl).ok()?);
-            Some(place::NewSpace { app, caller, template, needed, wish: &wish }.ask(key).await)
+            Some(place::NewSpace { app, caller, template, wish: &wish }.ask(key).await)
         });
         present = join(earlier, homes).await.1.unwrap_or_default();
     }
@@ -163,12 +159,11 @@ pub(super) async fn create_with(
     confined::admit(app, caller, &template)?;
     let ttl = lifetime::of_new_space(caller, &template, wanted.ttl)
         .map_err(|problem| problem.of_field("ttl"))?;
-    let needed = needs(&template, ttl);
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
     let values = parameters::validate(app, id, &template, wanted.parameters, files.is_some())?;
     let variables = resolved_template::variables_token(&app.replica, &template);
     new_names::check(app, caller, &wanted.name)?;
-    let new = place::NewSpace { app, caller, template: &template, needed: &needed, wish: &wish };
+    let new = place::NewSpace { app, caller, template: &template, wish: &wish };
     let placement = new.place(&present, key)?;
     let server = placement.server;
     let copy = key.and_then(|_| copies::first_placement(app, &template, server));
@@ -237,21 +232,6 @@ pub(super) async fn create_with(
     let committed = writes.get(id).ok_or_else(Problem::internal)?;
     tracing::info!(space = %committed.id, %server, user = %caller.user, "space created");
     Ok(Created::Now(committed))
-}
-
-/// Returns a template with all features that the home of a new space needs.
-fn needs_of_new(
-    template: &Template,
-    confined_to: Option<Id<model::Token>>,
-    ttl: Option<u64>,
-    files: Option<&FirstFiles>,
-) -> Template {
-    let space = Space { confined_to, ttl: ttl.unwrap_or(0), ..Space::default() };
-    let mut needed = place::needs_of(&space, template);
-    if matches!(files, Some(FirstFiles::Snapshot(snapshot)) if keeper_of(snapshot).is_some()) {
-        needed.needs.insert(place::KEEPERS.to_owned());
-    }
-    needed
 }
 
 /// Returns an error if the caller may no longer have the files of a space, after the request has waited.

@@ -114,7 +114,7 @@ pub(super) fn home_for(
 ) -> Option<ServerId> {
     let template = app.replica.get(space.template)?;
     let home = work.files_of.server.to_string();
-    let server = place::check_home(app, &home, &place::needs_of(space, &template)).ok()?;
+    let server = place::check_home(app, &home, &template).ok()?;
     check_isolation(app, caller, space.template, server).is_ok().then_some(server)
 }
 

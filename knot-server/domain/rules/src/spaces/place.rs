@@ -4,18 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use knot_backups::keepers;
 use knot_core::{
     id::{Id, ServerId},
     model::{self, Placement, Server, ServerStatus, Template},
     replica::Doc,
 };
-use knot_facts::{
-    backups::members::has_keepers,
-    placement::{
-        self, Candidate, reservation,
-        roll_call::{self, Answers, Until},
-    },
+use knot_facts::placement::{
+    self, Candidate, reservation,
+    roll_call::{self, Answers, Until},
 };
 use knot_server_monitoring::health::Vitals;
 use knot_server_state::{
@@ -27,9 +23,6 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 use uuid::Uuid;
-
-/// The need of a space whose files come from a keeper. Servers show this feature by their record as a keeper.
-pub(super) const KEEPERS: &str = "keepers";
 
 /// How many possible homes a request asks.
 const MAX_ASKED: usize = 8;
@@ -51,8 +44,6 @@ pub(super) struct NewSpace<'a> {
     pub(super) app: &'a App,
     pub(super) caller: &'a Caller,
     pub(super) template: &'a Doc<Template>,
-    /// The result of [`needs_of`].
-    pub(super) needed: &'a Template,
     pub(super) wish: &'a Wish,
 }
 
@@ -82,8 +73,9 @@ impl NewSpace<'_> {
         present: &[ServerId],
         key: Option<Id<model::Space>>,
     ) -> Result<Placement, Problem> {
-        let Self { app, needed, wish, .. } = *self;
-        let check = |key: &str| check_home(app, key, needed).map_err(|why| why.of_field("server"));
+        let Self { app, template, wish, .. } = *self;
+        let check =
+            |key: &str| check_home(app, key, template).map_err(|why| why.of_field("server"));
         let server = match wish {
             Wish::Named(key) => check(key)?,
             Wish::Only(home) if present.contains(home) => check(&home.0.to_string())?,
@@ -107,10 +99,10 @@ impl NewSpace<'_> {
 
     /// Returns the reachable servers that can be the home.
     fn able(&self) -> Vec<ServerId> {
-        let Self { app, caller, template, needed, .. } = *self;
+        let Self { app, caller, template, .. } = *self;
         let isolates =
             |server: &ServerId| check_isolation(app, caller, template.id(), *server).is_ok();
-        let mut able = prefer(candidates(app, needed), isolates);
+        let mut able = prefer(candidates(app, template), isolates);
         able.retain(|server| app.reachability(*server) == Reachability::Reachable);
         able
     }
@@ -151,11 +143,11 @@ impl NewSpace<'_> {
 
     fn no_home(&self, able: &[ServerId]) -> Problem {
         if able.is_empty() {
-            return no_engine(self.app, self.needed);
+            return no_engine(self.app, self.template);
         }
         let detail = format!(
             "nothing was created: no server with an engine for platform {} has answered; try again",
-            self.needed.platform
+            self.template.platform
         );
         Problem::new(Code::NoEngine, detail)
     }
@@ -216,33 +208,10 @@ pub fn candidates(app: &App, template: &Template) -> Vec<ServerId> {
         let id = ServerId(server.id().uuid());
         let status = app.replica.shared_record::<ServerStatus>(server.id(), id)?;
         let has_engine = status.platforms.contains(&template.platform);
-        let is_new_enough = template
-            .needs
-            .difference(&status.features)
-            .all(|need| need == KEEPERS && has_keepers(&app.replica, id));
+        let is_new_enough = template.needs.is_subset(&status.features);
         (has_engine && is_new_enough && template.allows_zone(&server.zone)).then_some(id)
     });
     candidates.collect()
-}
-
-/// Returns a template with all features that a new home of its space needs. The template may have stopped
-/// allowing repositories since the space was created.
-pub(super) fn needs_of(space: &model::Space, template: &Template) -> Template {
-    let mut needed = template.clone();
-    let awaits_keeper = match space.pending_fill() {
-        Some(model::Source::Snapshot(snapshot)) => keepers::keeper_of(snapshot).is_some(),
-        _ => false,
-    };
-    let features = [
-        (KEEPERS, awaits_keeper),
-        ("confined", space.confined_to.is_some()),
-        ("repositories", space.repository.is_some()),
-        ("ttl", space.time_to_live().is_some()),
-    ];
-    needed.needs.extend(
-        features.into_iter().filter(|(_, is_needed)| *is_needed).map(|(name, _)| name.to_owned()),
-    );
-    needed
 }
 
 /// Returns the problem for a template whose engine only servers have that are too old for it.

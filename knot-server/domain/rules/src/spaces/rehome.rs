@@ -31,10 +31,7 @@ pub async fn move_to(
 ) -> Result<Committed<Space>, Problem> {
     let space = to_change(app, caller, key, SpaceAction::Relocate)?;
     let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
-    let (home, to) = (
-        space.placement.server,
-        place::check_home(app, &server, &place::needs_of(&space, &template))?,
-    );
+    let (home, to) = (space.placement.server, place::check_home(app, &server, &template)?);
     check_isolation(app, caller, space.template, to)?;
     if to != home {
         check_can_restart(app, &space, to).await?;

@@ -52,7 +52,7 @@ pub async fn open(
         match read_frame(&mut reader, MAX_AGENT_FRAME).await {
             Ok(Some(Answer::Ready)) => Ok((reader, writer)),
             Ok(Some(Answer::Refused { why, .. })) => Err(why),
-            _ => Err("the space's home has closed the stream; try again, or upgrade it".to_owned()),
+            _ => Err("the space's home has closed the stream; try again".to_owned()),
         }
     });
     let late = "the space's home has not responded in time; try again";

@@ -86,10 +86,7 @@ pub async fn restart(
     }
     let recorded = status.workspace.as_ref().and_then(|one| one.service_states.get(service));
     let Some(recorded) = recorded else {
-        let why = format!(
-            "an older release has started the space; once its home {} is upgraded, run `knot space restart {name}`",
-            server_name(app, home)
-        );
+        let why = format!("its home has recorded no state of it; run `knot space restart {name}`");
         return Err(refuse(Code::NotSupported, &why));
     };
     if wanted.empty_volumes && recorded.volumes.is_empty() {

@@ -14,12 +14,7 @@ use knot_core::{
 };
 use knot_engine::Platform;
 use knot_facts::{
-    backups::{
-        incomplete,
-        inheritance::may_have_newer_files,
-        last_backup,
-        members::{document, has_keepers},
-    },
+    backups::{incomplete, inheritance::may_have_newer_files, last_backup, members::document},
     indexes::{released_volumes, volumes_of},
     retained_home::RetainedHome,
     servers::is_removed,
@@ -28,7 +23,7 @@ use knot_facts::{
 use knot_server_monitoring::health::{keepers::leaving::is_online, minute};
 
 use super::{fields::set, undelete::Plan};
-use crate::spaces::{former_owners, kept};
+use crate::spaces::former_owners;
 
 /// The newest files that are left of a deleted space.
 #[derive(Debug)]
@@ -105,14 +100,12 @@ impl Files {
         let (status, record) = records(replica, space);
         // The space must not wait for a keeper while its home has the files.
         let is_at_hand = |snapshot: &Snapshot| {
-            keeper_of(&snapshot.reference)
-                .is_none_or(|keeper| is_online(replica, keeper) && has_keepers(replica, keeper))
+            keeper_of(&snapshot.reference).is_none_or(|keeper| is_online(replica, keeper))
                 || !is_online(replica, space.placement.server)
         };
         let is_final = |snapshot: &Snapshot| {
             snapshot.space == space.id()
                 && snapshot.is_complete()
-                && kept::can_read(replica, space.placement.server, &snapshot.reference)
                 && is_at_hand(snapshot)
                 && !former_owners::is_private(replica, space, snapshot)
                 && snapshot.generation >= status.generation
@@ -150,10 +143,6 @@ impl Files {
                 }
                 if former_owners::is_private(replica, &plan.old, &snapshot) {
                     let note = "The backup can have files that a former owner has deleted.";
-                    plan.notes.push(note.to_owned());
-                }
-                if !kept::can_read(replica, plan.old.placement.server, &snapshot.reference) {
-                    let note = "Its home is too old to read the backup from a keeper: run `knot space recover` before the start.";
                     plan.notes.push(note.to_owned());
                 }
                 restore(replica, plan, Source::Snapshot(snapshot.reference.clone()));

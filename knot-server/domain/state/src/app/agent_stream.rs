@@ -136,7 +136,7 @@ pub trait AgentConnector: Send + Sync {
         query: HomeQuery,
     ) -> BoxFuture<'_, Result<AgentReader, ReachError>>;
 
-    /// Like [`AgentConnector::ask`], for the log of a service. An older home sends nothing.
+    /// Like [`AgentConnector::ask`], for the log of a service.
     fn ask_for_service_log(
         &self,
         _home: ServerId,
@@ -286,9 +286,7 @@ pub async fn open_files(
                 Ok(Session { reader, writer, bound: None, lost: CancellationToken::new() })
             }
             Ok(Some(Answer::Refused { refusal, why })) => Err(Error::Refused { refusal, why }),
-            _ => Err(failed(
-                "the space's home has not opened its files: try again, or upgrade that server",
-            )),
+            _ => Err(failed("the space's home has not opened its files: try again")),
         }
     });
     let late = "the space's home has not opened its files in time: try again";

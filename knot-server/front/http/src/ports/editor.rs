@@ -9,7 +9,6 @@ use knot_core::{
     agent::query::{EditorState, Query},
     id::Id,
     model::{Editor, Space},
-    net::AgentPresence,
     replica::Doc,
     wire::{MAX_AGENT_FRAME, read_frame},
 };
@@ -88,14 +87,9 @@ async fn attempt(app: &App, space: Id<Space>) -> Result<Option<Session>, Error> 
     let releases = editor.iter().flat_map(|editor| editor.all());
     let releases = releases.map(|(architecture, release)| (architecture.clone(), release.checksum));
     let releases = std::collections::BTreeMap::from_iter(releases);
-    let opened =
-        agent_stream::open_ready(&*app.reach, space, &Query::Editor(releases.clone()).open()).await;
-    let mut session = opened.map_err(|error| match error {
-        agent_stream::Error::Refused { .. } if has_older_agent(app, space) => Error::Failed(
-            "the space was started by an older version of knot: restart it".to_owned(),
-        ),
-        error => Error::Access(error),
-    })?;
+    let mut session =
+        agent_stream::open_ready(&*app.reach, space, &Query::Editor(releases.clone()).open())
+            .await?;
     match next_state(&mut session).await? {
         EditorState::Connected => Ok(Some(session)),
         EditorState::Wanted(checksum) if releases.values().any(|known| *known == checksum) => {
@@ -138,13 +132,4 @@ async fn next_state(session: &mut Session) -> Result<EditorState, Error> {
         }
         state => state.ok_or(Error::Coming),
     }
-}
-
-fn has_older_agent(app: &App, space: Id<Space>) -> bool {
-    let mut reports = app
-        .replica
-        .presence::<AgentPresence>(space)
-        .into_iter()
-        .filter_map(|(_, agent)| agent.report);
-    !reports.any(|report| report.answers_queries)
 }

@@ -134,7 +134,7 @@ pub async fn query_service_log(
         generation: parse_generation(wanted.generation.as_deref())?,
         follow: wanted.follow,
     };
-    let silence = "it has sent no log; if it runs an older release, ask an admin to upgrade it";
+    let silence = "it has sent no log; try again";
     first_frame(app.reach.ask_for_service_log(space.placement.server, query), silence).await
 }
 

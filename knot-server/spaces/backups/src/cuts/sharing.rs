@@ -18,10 +18,7 @@ use super::{
     server_files::StoredFiles,
     status::{Published, Writing},
 };
-use crate::{
-    bucket::{Bucket, Location},
-    keepers,
-};
+use crate::bucket::{Bucket, Location};
 
 /// How often a server reads the objects of its peers.
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -119,9 +116,7 @@ pub fn is_checked(replica: &Replica, location: &Location) -> bool {
     let is_current = own.store == digest(location.url.as_bytes());
     running_peers(replica).into_iter().all(|server| {
         let writing: Writing = replica.record(Writing::SUBJECT, server).unwrap_or_default();
-        // A release without keepers has no such check either.
-        let is_too_old = keepers::status(replica, server).is_none();
-        (is_current && own.peers.contains_key(&server)) || writing.error.is_some() || is_too_old
+        (is_current && own.peers.contains_key(&server)) || writing.error.is_some()
     })
 }
 

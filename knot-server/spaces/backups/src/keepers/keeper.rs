@@ -236,7 +236,7 @@ impl Keeper {
             exists: self.exists(repository).await?,
             is_suspect: self.0.disk.size(repository, SUSPECT).await?.is_some(),
             is_full,
-            room: Some(room),
+            room,
             excess,
         })
     }

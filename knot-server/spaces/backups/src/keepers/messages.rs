@@ -85,9 +85,8 @@ pub(crate) struct State {
     /// Whether a reader has reported damage that the writer has not mended.
     pub(crate) is_suspect: bool,
     pub(crate) is_full: bool,
-    /// The number of further bytes that the keeper accepts. Keepers of 0.3 do not say.
-    #[serde(default)]
-    pub(crate) room: Option<u64>,
+    /// The number of further bytes that the keeper accepts.
+    pub(crate) room: u64,
     /// How far the keeper exceeds its limits, in bytes.
     #[serde(default)]
     pub(crate) excess: u64,

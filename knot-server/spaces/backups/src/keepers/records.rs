@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use knot_core::{
     id::{DocId, Id, Kind, ServerId},
-    model::{KeeperStatus, ServerStatus, Snapshot, Space},
+    model::{KeeperStatus, Snapshot, Space},
     replica::{EditError, Replica},
 };
 use uuid::Uuid;
@@ -15,16 +15,9 @@ use super::names::{Name, removal_of};
 const GONE: Kind = Kind::new("kept-gone");
 /// A size must change by a tenth, and by this many bytes, to be published again.
 const MIN_CHANGE: u64 = 64 << 10;
-/// The first release with keepers.
-const FIRST_RELEASE: [u64; 2] = [0, 3];
 
-/// Returns the state of a server's keeper; `None` if the version that it last ran is too old to have one.
+/// Returns the state of a server's keeper; `None` if it has never published one.
 pub fn status(replica: &Replica, server: ServerId) -> Option<KeeperStatus> {
-    // A downgrade leaves the keeper's record as it was.
-    let about = replica.shared_record::<ServerStatus>(server.document(), server);
-    if about.is_some_and(|about| about.predates(FIRST_RELEASE)) {
-        return None;
-    }
     replica.record(KeeperStatus::subject(server), server)
 }
 

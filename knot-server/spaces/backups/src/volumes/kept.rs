@@ -118,9 +118,7 @@ impl Repositories {
         if let Err(error) = self.adopt_leftovers(&client, &locks).await {
             tracing::debug!(%keeper, %error, "indexing the data of an interrupted backup failed");
         }
-        let room =
-            state.room.or_else(|| Some(keepers::status(self.keyring.replica(), keeper)?.room));
-        let allowance = Allowance::new(room.unwrap_or(u64::MAX), state.excess, locks.has_leftovers);
+        let allowance = Allowance::new(state.room, state.excess, locks.has_leftovers);
         let repository = self.kept(client.within(allowance.clone()))?;
         let writer = Writer::new(&repository, &locks.gate).await?;
         writer.repository.allowance().get_or_init(|| allowance);

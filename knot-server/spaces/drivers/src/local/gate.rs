@@ -38,7 +38,8 @@ pub(super) fn set_rules(directory: &Path, rules: &Rules) -> io::Result<()> {
     let (mut directory, mut rules) = (directory.to_owned(), rules.clone());
     match directory.join(INNER).try_exists()? {
         true => directory.push(INNER),
-        // A gate of release 0.2 knows no proxy, and all users of the machine can read its rules.
+        // A gate that release 0.2 has started runs until its space stops, and must get stricter rules. All users of
+        // the machine can read them, so they lack the proxy and its password.
         false => rules.upstream = None,
     }
     match directory.try_exists()? {

@@ -12,7 +12,7 @@ use knot_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{coverage::Coverage, due::Facts, members::has_keepers};
+use super::{coverage::Coverage, due::Facts};
 use crate::servers::is_removed;
 
 /// The kind of the subjects of these records. No document has this kind.
@@ -69,8 +69,7 @@ pub fn archives_kept_on(
     };
     let all = replica.all_records::<Vec<ArchiveSet>>(ArchiveSet::subject(space));
     all.into_iter()
-        .filter(|(writer, sets)| sets.iter().any(is_there) && has_keepers(replica, *writer))
-        .filter(|(writer, _)| !is_removed(replica, *writer))
+        .filter(|(writer, sets)| sets.iter().any(is_there) && !is_removed(replica, *writer))
         .filter_map(|(writer, _)| Some((writer, Facts::read(coverage, space, writer)?)))
         .filter(|(_, facts)| facts.status.state != ObservedState::Gone)
         .collect()

@@ -1,6 +1,6 @@
 //! Tells since when a backup of a space has been due, and why it has not ended.
 //!
-//! The home's scheduler publishes that as presence. If it has not, as older and dead homes do not, records say what
+//! The home's scheduler publishes that as presence. If it has not, as a dead home does not, records say what
 //! is due. They do not show the changes of a running space.
 
 use std::{fmt, time::Duration};
@@ -15,7 +15,7 @@ use knot_core::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::{due::Facts, members::has_keepers};
+use super::due::Facts;
 use crate::{
     image_stock::{Held, Needed},
     servers::{is_indirect, is_stalled},
@@ -159,7 +159,6 @@ pub fn published(replica: &Replica, space: Id<Space>, home: ServerId) -> Option<
 /// Returns whether a server is unreachable. A linked one has [announced its start](knot_backups::keepers::announce_start).
 pub(super) fn is_away(replica: &Replica, server: ServerId) -> bool {
     server != replica.me()
-        && has_keepers(replica, server)
         && !is_indirect(replica, server)
         && of::<Uuid>(replica, KeeperStatus::subject(server), server).is_none()
 }

@@ -17,7 +17,7 @@ const DRAINING: Kind = Kind::new("keeper-draining");
 /// The kind of the records that say whether a server [is closed](is_closed). No document has this kind.
 const CLOSED: Kind = Kind::new("keeper-closed");
 
-/// A member of the cluster that is new enough to keep files.
+/// A member of the cluster that can keep files.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Member {
     /// The member's id.
@@ -66,12 +66,6 @@ impl Member {
     pub fn can_run(&self, template: &Template) -> bool {
         self.platforms.contains(&template.platform) && template.needs.is_subset(&self.features)
     }
-}
-
-/// Returns whether a server runs a version that writes and serves the copies on keepers. For a server that is
-/// down, its last version counts.
-pub fn has_keepers(replica: &Replica, server: ServerId) -> bool {
-    keepers::status(replica, server).is_some()
 }
 
 /// Returns whether a server would accept a new copy of a space, provided that the home can reach it.

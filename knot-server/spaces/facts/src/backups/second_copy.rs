@@ -22,7 +22,7 @@ use super::{
     currency,
     due::Facts,
     inheritance::{Inheritance, home_facts},
-    members::{document, has_keepers, has_other_keeper, share_engine},
+    members::{document, has_other_keeper, share_engine},
 };
 use crate::image_stock::{Held, Needed};
 
@@ -71,8 +71,6 @@ pub enum Unkept {
     Late(Backlog),
     /// The home does not answer, and so can write no copy.
     HomeAway,
-    /// The home's version has no keepers.
-    OldHome,
     /// The home has yet to restore the files from their backup.
     Restoring,
     /// The home could not restore the files from their keeper.
@@ -98,7 +96,6 @@ impl Unkept {
             Self::Waiting(_) => "waiting",
             Self::Late(_) => "late",
             Self::HomeAway => "home_away",
-            Self::OldHome => "old_home",
             Self::Restoring => "restoring",
             Self::NotRestored => "not_restored",
             Self::NotStarted => "not_started",
@@ -114,7 +111,7 @@ impl Unkept {
             Self::Template => "an admin can change the template's section `backup`",
             Self::SingleServer => "an admin can add a server, or set up backups",
             Self::NoServer => {
-                "an admin can free disk space, or add or upgrade a server in the template's zones"
+                "an admin can free disk space, or add a server in the template's zones"
             }
             Self::UnderWay | Self::Waiting(_) | Self::Restoring => return None,
             Self::Late(Backlog { delay: Delay::Images, .. }) => {
@@ -122,7 +119,6 @@ impl Unkept {
             }
             Self::Late(_) => "an admin can check the home's engine, load and network",
             Self::HomeAway => "an admin can start that server, or the owner can continue the space",
-            Self::OldHome => "an admin can upgrade that server",
             Self::NotRestored => "start the space to try again",
             Self::NotStarted => "start the space once",
             Self::KeeperAway(_) => "an admin can start that server, or add another one",
@@ -151,13 +147,12 @@ impl fmt::Display for Unkept {
             Self::Template => "the template turns copies off",
             Self::SingleServer => "the cluster has only one server",
             Self::NoServer => {
-                "all other servers are full, draining, too old, or outside the template's zones"
+                "all other servers are full, draining, or outside the template's zones"
             }
             Self::UnderWay => return write!(f, "{}", Delay::Copying),
             Self::Waiting(delay) => return write!(f, "{delay}"),
             Self::Late(backlog) => return write!(f, "{backlog}"),
             Self::HomeAway => return write!(f, "{}", Delay::HomeAway),
-            Self::OldHome => "the home's version is too old for keepers",
             Self::Restoring => "the home has yet to restore the files from their backup",
             Self::NotRestored => "restoring the files from their keeper failed",
             Self::NotStarted => "the space has not run on its new home",
@@ -197,7 +192,7 @@ pub fn second_copy(replica: &Replica, space: &Doc<Space>) -> SecondCopy {
     };
     match keeper_of(&snapshot.reference) {
         None => SecondCopy::InStore(snapshot),
-        Some(keeper) if !counts(replica, space, &facts, keeper) => {
+        Some(keeper) if !counts(space, &facts, keeper) => {
             SecondCopy::Only(why_none(replica, space, &facts))
         }
         Some(keeper) => kept(replica, space, &facts, keeper, snapshot),
@@ -240,18 +235,10 @@ fn newest(replica: &Replica, space: &Doc<Space>) -> Option<Snapshot> {
 }
 
 /// Returns whether the newest snapshot, which this keeper has, is a second copy.
-fn counts(replica: &Replica, space: &Doc<Space>, facts: &Facts, keeper: ServerId) -> bool {
+fn counts(space: &Doc<Space>, facts: &Facts, keeper: ServerId) -> bool {
     keeper != space.placement.server
         && space.pending_fill().is_none()
         && !facts.record.away_keepers.contains(&keeper)
-        && has_keepers(replica, keeper)
-        && !has_old_home(replica, space, facts)
-}
-
-/// Returns whether the home runs a version that writes no copies to keepers.
-fn has_old_home(replica: &Replica, space: &Space, facts: &Facts) -> bool {
-    let home = space.placement.server;
-    facts.uses_keepers && !has_keepers(replica, home) && replica.get(document(home)).is_some()
 }
 
 /// Returns whether a snapshot has the last files of a stopped space.
@@ -311,9 +298,6 @@ fn why_none(replica: &Replica, space: &Doc<Space>, facts: &Facts) -> Unkept {
         return Unkept::NotRestored;
     }
     if facts.uses_keepers {
-        if has_old_home(replica, space, facts) {
-            return Unkept::OldHome;
-        }
         if backlog::is_away(replica, home) {
             return Unkept::HomeAway;
         }

@@ -144,8 +144,8 @@ fn advice(snapshot: &Snapshot) -> &'static str {
     } else if snapshot.gaps.is_some() {
         "the template's command `backup.before` or `backup.after` fails; correct it"
     } else {
-        "a command of the template fails, or an older server met a device file; correct the command, \
-         or upgrade the home"
+        "a command of the template fails, or the backup has met a device file; correct the command, \
+         or wait for the next backup"
     }
 }
 

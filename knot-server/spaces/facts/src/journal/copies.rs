@@ -48,7 +48,7 @@ pub trait Holders: Send + Sync {
 #[derive(Default)]
 struct Sender {
     linked: BTreeSet<ServerId>,
-    /// The servers that get nothing until the next retry. Earlier releases are always among them.
+    /// The servers that get nothing until the next retry.
     failed: BTreeSet<ServerId>,
     /// The hashes of the lines that each holder has confirmed.
     held: BTreeMap<(Part, ServerId), HashSet<u64>>,

@@ -136,12 +136,12 @@ impl Asker<'_> {
         {
             return format!(
                 "the git gate adds it outside the space; use git with knot's settings and exactly the address \
-                 {named}, on an upgraded home"
+                 {named}"
             );
         }
         if self.space.confined_to.is_some() {
             return "a confined space gets only the secrets that its token lists; the owner can create a token \
-                    with `--repo URL`, which needs an upgraded home, or with `--secret NAME`"
+                    with `--repo URL` or with `--secret NAME`"
                 .to_owned();
         } else if !allows(Reach::of_owner(self.space), is_cloning) {
             return format!(

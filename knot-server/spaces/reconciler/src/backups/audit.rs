@@ -12,10 +12,7 @@ use knot_core::{
     id::{Id, ServerId},
     model::{SnapshotRef, Space, SpaceBackups},
 };
-use knot_facts::{
-    backups::members::{document, has_keepers},
-    failure::Failure,
-};
+use knot_facts::{backups::members::document, failure::Failure};
 use tokio::time::Instant;
 
 use super::{
@@ -54,8 +51,7 @@ impl Audit {
         // Before the listings, or a snapshot that is written in between would count as lost.
         let (mut repositories, are_all_readable) = recorded(context);
         for keeper in context.net.links().linked().into_iter().filter(|_| is_thorough) {
-            let is_new_enough = has_keepers(&context.replica, keeper);
-            for name in context.backups.names_at(keeper).into_iter().filter(|_| is_new_enough) {
+            for name in context.backups.names_at(keeper) {
                 repositories.entry((keeper, name)).or_default();
             }
         }

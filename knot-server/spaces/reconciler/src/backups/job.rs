@@ -221,7 +221,8 @@ impl Backup<'_> {
             let backups = self.context.backups.on_behalf_of(self.facts.space.owner());
             return Ok(backups.writer().await?);
         }
-        let why = "no other server can keep the files: ask an admin to add or upgrade one in the template's zones";
+        let why =
+            "no other server can keep the files: ask an admin to add one in the template's zones";
         let keeper = self.facts.record.keeper.ok_or_else(|| Failure(why.to_owned()))?;
         self.written(room::writer(self.context, self.facts, self.reason, keeper).await)
     }

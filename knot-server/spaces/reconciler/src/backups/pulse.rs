@@ -13,7 +13,7 @@ use crate::{context::Context, files};
 pub(super) const INTERVAL: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pulse of each space; `None` if its agent is too old or does not answer, and with a backup store.
+/// The pulse of each space; `None` if its agent does not answer, and with a backup store.
 pub(super) type Pulses = Vec<(Id<Space>, Option<Pulse>)>;
 
 /// Asks all agents at once, so that an idle server wakes rarely.

@@ -43,7 +43,7 @@ pub(crate) trait Origin {
 
     fn trees(&self) -> Vec<Tree>;
 
-    /// Reads a tree. An older agent ignores the scope.
+    /// Reads a tree.
     async fn read(&self, tree: &Tree, known: &[Stamp], scope: Scope) -> Result<Self::Items, Error>;
 
     /// Pauses all programs that can write to these trees. Returns the pause, and its deadline.

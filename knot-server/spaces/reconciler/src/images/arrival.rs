@@ -150,7 +150,7 @@ impl<'a> Arrival<'a> {
         let why = match found {
             Found::Nowhere => {
                 "no registry has the version of its image, and the home cannot send it; choose a target with the \
-                 same architecture, upgrade the home, or run `knot space rebuild` first"
+                 same architecture, or run `knot space rebuild` first"
             }
             Found::Here if self.has_other_image(spec, &progress).await? => {
                 "the template names another image there; choose another target, or accept the reset with \

@@ -64,8 +64,8 @@ pub(super) async fn request(
     });
     match reply.await.map_err(|_| Failure("it does not respond".to_owned()))?? {
         Some(Reply::Follows) => {}
-        // Releases up to 0.2 end the stream without a reply.
-        Some(Reply::Absent) | None => return Ok(None),
+        Some(Reply::Absent) => return Ok(None),
+        None => return Err(Failure("it has closed the stream".to_owned())),
         Some(Reply::Failed(why)) => return Err(Failure(why)),
     }
     // An engine refuses an archive that ends early.

@@ -6,7 +6,6 @@
 //!
 //! An interrupted transfer begins again in the same volumes. [`fill`] decides for how long.
 
-mod compat;
 mod copy;
 mod fill;
 mod missing;

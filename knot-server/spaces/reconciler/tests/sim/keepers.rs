@@ -1,7 +1,6 @@
 //! Keepers and homes are lost, and the files of a space survive.
 
 mod deleted;
-mod downgrades;
 mod edits;
 mod healing;
 mod history;

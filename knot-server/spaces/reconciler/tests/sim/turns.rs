@@ -5,9 +5,7 @@ use std::{fs, time::Duration};
 use knot_backups::volumes::catalogue;
 use knot_core::{
     id::Id,
-    model::{
-        BackupProgress, BackupReason, KeeperSettings, ServerStatus, Space, SpaceBackups, Template,
-    },
+    model::{BackupProgress, BackupReason, KeeperSettings, Space, SpaceBackups, Template},
 };
 use knot_facts::backups::{SecondCopy, Standing, Unkept, backlog::Delay, standing, troubles};
 use rand::Rng as _;
@@ -212,17 +210,5 @@ fn no_copy_is_under_way_on_a_dead_home() {
         let is_named = |world: &World| world.second_copy() == SecondCopy::Only(Unkept::HomeAway);
         world.until("the home to be named", |world| is_named(world).then_some(())).await;
         assert!(standing_of(world, world.space).shortfall.unwrap().is_problem);
-    });
-}
-
-#[test]
-fn the_copies_of_a_downgraded_home_do_not_count() {
-    play(6, async |world| {
-        start_and_save(world).await;
-        let (replica, home) = (world.replica_of(0), world.id(0));
-        let mut status: ServerStatus = replica.record(home.document(), home).unwrap();
-        "0.2.0".clone_into(&mut status.version);
-        replica.publish_record(home.document(), &status).await.unwrap();
-        assert_eq!(world.second_copy(), SecondCopy::Only(Unkept::OldHome));
     });
 }

@@ -15,7 +15,6 @@ use knot_core::{
     model::Space,
     replica::{EditError, Replica},
 };
-use knot_facts::backups::members::has_keepers;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -164,7 +163,7 @@ pub struct Round {
 }
 
 impl Round {
-    /// Reads the records of all servers that know keepers.
+    /// Reads the records of all servers.
     pub fn read(replica: &Replica) -> Self {
         let (request, mut round) = (latest_request(replica), Self::default());
         let is_on = keepers::mode(replica) == Mode::On;
@@ -172,7 +171,7 @@ impl Round {
             let report: Report = replica.record(Report::SUBJECT, home).unwrap_or_default();
             if report.request >= request {
                 round.results.extend(report.result(replica, &name));
-            } else if has_keepers(replica, home) {
+            } else {
                 let is_healthy = Vitals::of(replica, home).is_some_and(|one| one.is_healthy());
                 match is_on && (is_healthy || knot_facts::servers::is_indirect(replica, home)) {
                     true => round.running.push(name),

@@ -19,7 +19,7 @@ use super::end_in;
 
 /// How often to look for expired tokens, and to ask again. Any other end is noticed at once.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// How often to ask the agent of one space. An older agent never confirms.
+/// How often to ask the agent of one space. It may never confirm.
 const MAX_ATTEMPTS: u32 = 20;
 
 /// Checks the spaces of this server for as long as the future is polled.

@@ -156,10 +156,10 @@ impl<'a> Planner<'a> {
             Some(id) => Some(self.named_backup(space, id)?),
             None => self.newest_backup(space),
         };
-        let to = self.home(space, &place::needs_of(space, &template), memory, backup.as_ref())?;
+        let to = self.home(space, &template, memory, backup.as_ref())?;
         let files = self.files(space, &template, to, backup)?;
         if let Files::Backup(snapshot) = &files {
-            kept::check(self.app, to, &snapshot.reference)?;
+            kept::check(self.app, &snapshot.reference)?;
             self.check_owner(space, snapshot)?;
         }
         if let Some(home) = self.servers.iter_mut().find(|one| one.server == to) {
@@ -218,13 +218,10 @@ impl<'a> Planner<'a> {
         });
         rank(space.id().uuid(), &mut fitting);
         let backup = backup.map(|snapshot| &snapshot.reference);
-        let needs_backup = space.pending_fill().is_some() || self.named().is_some();
         let drawbacks = |to: &ServerId| {
             let lacks_files =
                 !self.shares_engine(space, template, *to) && self.copy(space, *to).is_none();
-            let is_too_old = (lacks_files || needs_backup)
-                && backup.is_some_and(|backup| !kept::can_read(&app.replica, *to, backup));
-            (is_too_old, lacks_files, backup.and_then(keeper_of) != Some(*to))
+            (lacks_files, backup.and_then(keeper_of) != Some(*to))
         };
         fitting.iter().map(|one| one.server).min_by_key(drawbacks).ok_or_else(|| {
             let detail = format!(

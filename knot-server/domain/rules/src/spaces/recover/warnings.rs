@@ -9,7 +9,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_facts::{
-    backups::{incomplete, members::has_keepers, standing},
+    backups::{incomplete, standing},
     image_stock::{Needed, all_held},
 };
 use knot_server_state::app::{App, cluster::server_name};
@@ -32,17 +32,11 @@ pub(super) fn around(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Vec<
     }
     let mut newer = all.iter().take_while(|one| one.reference != snapshot.reference);
     if let Some(keeper) = newer.find_map(|one| kept::absent_keeper(app, &one.reference)) {
-        let (keeper, (why, _)) = (server_name(app, keeper), kept::absence(app, keeper));
-        warnings.push(format!("{keeper} has a newer backup, but {why}"));
+        let keeper = server_name(app, keeper);
+        warnings.push(format!("{keeper} has a newer backup, but does not answer"));
     }
-    if keeper_of(&snapshot.reference).is_some() {
-        let home = space.placement.server;
-        if !has_keepers(&app.replica, home) {
-            warnings.push(format!("the version of {} writes no copies", server_name(app, home)));
-        }
-        if lacks_image(app, space) {
-            warnings.push("an image of the space is missing, unless a registry has it".to_owned());
-        }
+    if keeper_of(&snapshot.reference).is_some() && lacks_image(app, space) {
+        warnings.push("an image of the space is missing, unless a registry has it".to_owned());
     }
     warnings
 }

@@ -1,7 +1,7 @@
 //! Unused volumes: those of a space that no service uses. Their files can take the place of another volume's.
 
 use knot_core::{
-    model::{DesiredState, Repository, ServerStatus, SystemVolume, Volume, VolumeStatus},
+    model::{DesiredState, Repository, SystemVolume, Volume, VolumeStatus},
     replica::{CausalityToken, Doc},
 };
 use knot_facts::indexes::volumes_of;
@@ -10,7 +10,7 @@ use knot_server_state::{
         Caller, Lookup,
         permissions::{self, SpaceAction},
     },
-    app::{App, cluster::server_name},
+    app::App,
     problem::{Code, Problem},
 };
 
@@ -61,7 +61,7 @@ pub async fn reattach(
             volume.name
         )));
     };
-    let (name, home) = (Lookup::new(app).space_name(&space), space.placement.server);
+    let name = Lookup::new(app).space_name(&space);
     let known = Vec::from_iter(targets(app, &volume).iter().map(|one| one.name.clone()));
     let to = to.rsplit_once(':').filter(|(of, _)| *of == name).map_or(to, |(_, to)| to).to_owned();
     if !known.contains(&to) {
@@ -70,14 +70,6 @@ pub async fn reattach(
             false => format!("invalid volume `{to}`: expected one of {}", known.join(", ")),
         };
         return Err(Problem::new(Code::InvalidValue, detail).of_field("to"));
-    }
-    let status = app.replica.record::<ServerStatus>(home.document(), home);
-    if !status.is_some_and(|status| status.exchanges_volumes) {
-        let detail = format!(
-            "the release of server {} cannot reattach an unused volume: upgrade it, or move {name}",
-            server_name(app, home)
-        );
-        return Err(Problem::new(Code::NotSupported, detail));
     }
     let archive = match is_archived {
         true => Some(choose(app, caller, &volume, &space, None).await?),

@@ -39,7 +39,7 @@ const MAX_ATTEMPTS: usize = 4;
 const ATTEMPTS_BYTES: u64 = 8 << 20;
 /// The delay between two attempts. An entry has no stamp for the first 100 ms after a change.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(120);
-/// How long programs that cannot be paused get to come to rest. Older agents need that long for a stamp.
+/// How long programs that cannot be paused get to come to rest.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 
 type Areas = BTreeMap<Tree, Area>;

@@ -64,15 +64,14 @@ pub struct CopyRequest {
     /// Whether the space must be stopped for this move.
     last: bool,
     /// The id of the stream for its lanes.
-    #[serde(default)]
-    lanes: Option<Uuid>,
-    /// Whether the target understands [`Reply::Missing`].
+    lanes: Uuid,
+    /// Always `true`. Without it, a home of 0.4.0 would not send [`Reply::Missing`].
     #[serde(default)]
     knows_missing: bool,
 }
 
 impl CopyRequest {
-    pub(crate) fn lanes(&self) -> Option<Uuid> {
+    pub(crate) fn lanes(&self) -> Uuid {
         self.lanes
     }
 }
@@ -105,7 +104,7 @@ pub(crate) async fn serve(
 
 async fn send_round(
     context: &Context,
-    CopyRequest { space, placement, last, knows_missing, .. }: CopyRequest,
+    CopyRequest { space, placement, last, .. }: CopyRequest,
     send: &mut (impl AsyncWrite + Unpin),
     receive: impl AsyncRead + Unpin,
 ) -> Result<(), Failure> {
@@ -118,7 +117,7 @@ async fn send_round(
             Err(OpenError::Unavailable(Failure("the home does not know this move".to_owned())))
         }
     };
-    let reply = Reply::new(files.as_ref().map(Files::trees), knows_missing);
+    let reply = Reply::new(files.as_ref().map(Files::trees));
     write_frame(send, &reply, MAX_AGENT_FRAME).await?;
     let files = files?;
     let (mut send, mut receive) = (BufWriter::with_capacity(BUFFER, send), buffered(receive));
@@ -246,7 +245,7 @@ impl Receiver<'_> {
     ) -> Result<(lanes::Sender, BufReader<lanes::Receiver>, Reply), Failure> {
         let Transfer { context, space, placement, .. } = *self.transfer;
         let (net, home, id) = (context.net.clone(), self.home(), Uuid::new_v4());
-        let request = CopyRequest { space, placement, last, lanes: Some(id), knows_missing: true };
+        let request = CopyRequest { space, placement, last, lanes: id, knows_missing: true };
         let (send, receive) =
             lanes::wrap(open(net.clone(), home, PeerQuery::Copy { request }).await?);
         let open_lane = move |lane| open(net.clone(), home, PeerQuery::Lane(lane));

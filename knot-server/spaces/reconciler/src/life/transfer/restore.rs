@@ -12,11 +12,7 @@ use knot_core::{
     with_causes,
 };
 use knot_engine::Platform;
-use knot_facts::{
-    backups::{incomplete, members::has_keepers},
-    failure::Failure,
-    setbacks,
-};
+use knot_facts::{backups::incomplete, failure::Failure, setbacks};
 use tokio::sync::mpsc;
 
 use super::{belongs_to, copy_original, fill::Refusals, install, other_copy, progress::Transfer};
@@ -140,12 +136,10 @@ pub(super) async fn open_filled(
     Ok(layers)
 }
 
-/// Returns `false` for a snapshot on a keeper that does not answer, or was downgraded.
+/// Returns `false` for a snapshot on a keeper that does not answer.
 fn is_within_reach(context: &Context, snapshot: &Snapshot) -> bool {
-    keeper_of(&snapshot.reference).is_none_or(|keeper| {
-        keeper == context.me
-            || (context.net.links().is_reachable(keeper) && has_keepers(&context.replica, keeper))
-    })
+    keeper_of(&snapshot.reference)
+        .is_none_or(|keeper| keeper == context.me || context.net.links().is_reachable(keeper))
 }
 
 async fn first_gone(

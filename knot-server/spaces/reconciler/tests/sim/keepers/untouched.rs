@@ -1,8 +1,8 @@
 //! Other servers can tell whether the last backup of a stopped space has exactly its files. Only then may a new owner
 //! have that backup.
 
-use knot_core::model::{BackupReason, Snapshot};
-use knot_facts::backups::{members::has_keepers, untouched::has_exact_files};
+use knot_core::model::{BackupReason, ServerStatus, Snapshot};
+use knot_facts::backups::untouched::has_exact_files;
 
 use super::save_on_the_only_keeper;
 use crate::world::{World, play};
@@ -50,7 +50,11 @@ fn a_home_vouches_for_no_files_that_an_older_release_has_had() {
         world.downgrade(0).await;
         world.until("the downgrade", |world| (!is_exact(world, &last)).then_some(())).await;
         world.restart(0, |_| ()).await;
-        let is_upgraded = |world: &World| has_keepers(world.replica_of(1), world.id(0));
+        let is_upgraded = |world: &World| {
+            let status =
+                world.replica_of(1).record::<ServerStatus>(world.id(0).document(), world.id(0));
+            status.is_some_and(|status| status.version == env!("CARGO_PKG_VERSION"))
+        };
         world.until("the upgrade", |world| is_upgraded(world).then_some(())).await;
         world.spread().await;
         assert!(!is_exact(world, &last));
