@@ -388,7 +388,7 @@ pub(crate) fn find_in(
     directories.into_iter().map(|at| at.as_ref().join(&name)).find(|file| is_executable(file))
 }
 
-/// Resolves a directory. A relative one begins at `usual`. If it is not there, it begins at `/`, as up to release 0.2.0.
+/// Resolves a directory. A relative one begins at `usual`.
 fn named_directory(
     named: &str,
     usual: Option<&PathBuf>,
@@ -398,10 +398,7 @@ fn named_directory(
     let found = match path.strip_prefix("~") {
         Ok(rest) => home.map(|home| home.join(rest)),
         Err(_) if path.is_absolute() => Some(path.to_owned()),
-        Err(_) => {
-            let near = usual.map(|usual| usual.join(path)).filter(|near| near.is_dir());
-            near.or_else(|| Some(Path::new("/").join(path)))
-        }
+        Err(_) => usual.map(|usual| usual.join(path)),
     };
     match found.ok_or_else(|| Error::NoDirectory(named.to_owned()))? {
         directory if !directory.is_dir() => Err(Error::NoDirectory(named.to_owned())),
@@ -494,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relative_directory_begins_where_commands_do_or_else_at_the_root() {
+    fn a_relative_directory_begins_where_commands_do_and_never_at_the_root() {
         let temporary = tempfile::tempdir().unwrap();
         let (home, checkout) = (temporary.path(), temporary.path().join("app"));
         fs::create_dir_all(checkout.join("lib")).unwrap();
@@ -510,13 +507,13 @@ mod tests {
             ("~", ""),
             ("~/app", "app"),
             ("/", "/"),
-            ("etc", "/etc"),
-            ("./usr/bin", "/usr/bin"),
+            ("/etc", "/etc"),
         ] {
             assert_eq!(directory(named).unwrap(), home.join(expected), "{named}");
         }
-        for named in ["~/etc", "no-such-directory"] {
-            assert!(matches!(directory(named), Err(Error::NoDirectory(_))), "{named}");
+        for named in ["etc", "tmp", "./usr/bin", "~/etc", "no-such-directory"] {
+            let expected = format!("the working directory `{named}` does not exist in this space");
+            assert_eq!(directory(named).unwrap_err().to_string(), expected);
         }
     }
 

@@ -150,6 +150,8 @@ async fn an_invalid_command_is_explained() {
     let mut open = shell("true");
     open.directory = Some("/no/such".to_owned());
     assert!(run(&link, &open).await.failed.unwrap().contains("/no/such"));
+    open.directory = Some("proc".to_owned());
+    assert!(run(&link, &open).await.failed.unwrap().contains("`proc` does not exist"));
 }
 
 #[tokio::test]
