@@ -92,7 +92,7 @@ impl Omissions {
         }
     }
 
-    /// Adds a mistake for which Compose refuses a file. knot reads on, because a release has done so.
+    /// Adds a mistake for which Compose refuses a file. knot reads on, because the meaning is clear, and lists it.
     pub(crate) fn add_mistake(&mut self, source: &str, why: &str) {
         self.add(source, "a mistake that Compose refuses", why);
     }

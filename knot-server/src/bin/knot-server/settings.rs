@@ -40,7 +40,7 @@ pub(crate) fn load(flags: &Flags) -> Result<Config, Error> {
     Ok(config)
 }
 
-/// Warns of certificates that end soon or lack a name. Earlier releases accepted them.
+/// Warns of certificates that end soon or lack a name. The server can run with them.
 pub(crate) fn warn_of_certificates(config: &Config) {
     let https = config.https.clone().and_then(|files| Certificate::load(files).ok());
     for fault in Watch::new(config, https).check(Timestamp::now()) {

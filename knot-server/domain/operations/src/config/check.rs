@@ -55,7 +55,7 @@ impl Config {
         for (key, address, port) in addresses.into_iter().chain(syslog) {
             match address::host_port(address, port) {
                 Ok(parsed) => *address = parsed.to_string(),
-                // Earlier releases started with any host, so this is only one of the `flaws`.
+                // The server can run without this address, so its host is only one of the `flaws`.
                 Err(_)
                     if address
                         .rsplit_once(':')

@@ -1,7 +1,7 @@
 //! Settings that load, but will not work.
 //!
-//! `config check`, `init` and `join` refuse them. A server only warns, because earlier releases
-//! started with them.
+//! `config check`, `init` and `join` refuse them. A server only warns, because the rest of it works, and its
+//! spaces must not stay down after a restart.
 
 use std::net::SocketAddr;
 
