@@ -180,7 +180,7 @@ fn describe(address: SocketAddr, owner: Option<Owner>, owns_network: bool) -> Op
     Some(listener)
 }
 
-/// Names the service of a listener. Older servers show only the program.
+/// Names the service of a listener. It also counts as the program.
 fn set_service(listener: &mut Listener, service: String, port: u16) {
     listener.program.clone_from(&service);
     (listener.service, listener.service_port) = (Some(service), Some(port));

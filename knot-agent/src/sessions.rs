@@ -256,7 +256,7 @@ impl Shared {
         });
     }
 
-    /// Lists the trees, and adds the pulse. It is not a query, because older agents count an unknown query as use.
+    /// Lists the trees, and adds the pulse.
     async fn list_trees(&self, mut send: Sender) -> Result<(), Disconnected> {
         self.trees.list(&mut send).await?;
         let activity = self.activity.clone();

@@ -42,10 +42,10 @@
 //!   keys while it was away.
 //! - Documents arrive in any order, and states that were replaced quickly may be skipped.
 //! - A member that is linked to any other one does not count as [cut off](Status::MemberCutOff), even on the smaller
-//!   side of a partition. Nor does a member of release 0.3.0 or earlier.
+//!   side of a partition.
 //! - A member serves a revoked ticket until it learns of the revocation.
-//! - An observer receives the keys that an edit has changed. It receives whole documents if these are shorter, if they
-//!   have changed while it was not connected, and from members of release 0.3.0 or earlier.
+//! - An observer receives the keys that an edit has changed. It receives whole documents if these are shorter, or if they
+//!   have changed while it was not connected.
 
 mod builder;
 mod database;

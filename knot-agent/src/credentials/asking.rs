@@ -60,7 +60,6 @@ pub(super) struct Granted {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Failure {
     Silent,
-    Outdated,
     Denied(String),
 }
 
@@ -98,10 +97,6 @@ impl Asker {
                 None if !is_over => sleep(POLL_INTERVAL).await,
                 _ if !is_over => sleep(RETRY_DELAY).await,
                 Some(Failure::Denied(why)) => break why,
-                Some(Failure::Outdated) => {
-                    break "no credential: this space's servers are too old; ask an admin to upgrade them"
-                        .to_owned();
-                }
                 _ => {
                     break "no credential: this space reaches no server; try again later"
                         .to_owned();
@@ -153,17 +148,15 @@ impl Contact {
             match ask_one(&link.connection, &request).await {
                 Ok(granted) => return Ok(granted.reply),
                 Err(Failure::Denied(why)) => return Err(why),
-                Err(Failure::Silent | Failure::Outdated) => self.failures.fetch_add(1, Relaxed),
+                Err(Failure::Silent) => self.failures.fetch_add(1, Relaxed),
             };
         }
-        Err("the server is unreachable or too old: try again, or use knot's web interface"
-            .to_owned())
+        Err("the server is unreachable: try again, or use knot's web interface".to_owned())
     }
 }
 
 async fn ask_one(connection: &Connection, request: &Request) -> Result<Granted, Failure> {
     let exchange = async {
-        // One write, because an older server stops reading after the first frame.
         let mut frames = wire::encode_frame(&ANNOUNCEMENT, MAX_REQUEST)?;
         frames.extend(wire::encode_frame(request, MAX_REQUEST)?);
         let (mut send, mut receive) = connection.open_bi().await.map_err(std::io::Error::from)?;
@@ -174,8 +167,6 @@ async fn ask_one(connection: &Connection, request: &Request) -> Result<Granted, 
     match timeout(REPLY_TIMEOUT, exchange).await {
         Ok(Ok(Some(Granted { reply: Reply::Denied { why }, .. }))) => Err(Failure::Denied(why)),
         Ok(Ok(Some(granted))) => Ok(granted),
-        Ok(Ok(None)) if matches!(request.wanted, Wanted::GitGate {}) => Err(Failure::Outdated),
-        Ok(Err(wire::Error::Unknown(_))) => Err(Failure::Outdated),
         Ok(Err(error @ wire::Error::TooLong { .. })) => Err(Failure::Denied(error.to_string())),
         _ => Err(Failure::Silent),
     }

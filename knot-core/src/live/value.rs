@@ -26,7 +26,7 @@ pub trait LiveValue: Serialize + DeserializeOwned {
     /// period, readers notice nothing. An entry that has ended while its owner was away stays for the whole period.
     /// A clean stop, a removal and a dropped guard end entries at once on each linked member.
     ///
-    /// The owner's version of the type decides. Members of 0.3.0 end entries without a grace period.
+    /// The owner's version of the type decides.
     const GRACE: Duration = Duration::ZERO;
 }
 

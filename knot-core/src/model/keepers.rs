@@ -27,8 +27,7 @@ impl KeeperSettings {
     }
 }
 
-/// A server's record about the copies that it keeps for others. Sizes are approximate. A server
-/// without this record is too old to keep copies, or to read them.
+/// A server's record about the copies that it keeps for others. Sizes are approximate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

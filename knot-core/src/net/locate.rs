@@ -70,8 +70,7 @@ pub(super) async fn identify(
     shared: &Shared,
     addresses: &[SocketAddr],
 ) -> Result<(SocketAddr, ServerId), Unreached> {
-    // Older servers know only the protocol of links.
-    let config = config(shared, None, peer::ALPN)?;
+    let config = config(shared, None, PROBE_ALPN)?;
     let (address, connection) =
         reach::dial_any(&shared.endpoint, &config, addresses, CONNECT_TIMEOUT).await?;
     match tls::key_of(&connection).and_then(|key| shared.key_registry.role(&key)) {

@@ -89,9 +89,7 @@ impl Observers {
         let (changes, mut grants) = (feed.changes.subscribe(), feed.grants.subscribe());
         let (session, access) =
             Session::accept(replica, condition.clone(), connection, grant, key).await?;
-        if session.takes_patches {
-            feed.patch(&access.kinds);
-        }
+        feed.patch(&access.kinds);
         let withdrawn = async {
             loop {
                 access.check(replica)?;

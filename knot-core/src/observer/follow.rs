@@ -253,11 +253,6 @@ impl Follower {
             let member = self.member(connection).await?;
             live.iter().for_each(|update| listing.apply(update));
             (visit.member, visit.is_listed) = (Some(member), listing.is_complete());
-            if wants_page && !self.dialler.live.is_empty() && !listing.is_complete() {
-                return Err(Refusal::Denied(
-                    "its release has no live entries; upgrade it".to_owned(),
-                ));
-            }
             let all_behind = *self.status.borrow() == Status::ClusterBehind;
             if wants_page {
                 let page = self.holdings.lock().await.page(after);

@@ -1,7 +1,6 @@
 //! The grace periods of live entries: how long an entry outlasts the link to its owner.
 //!
-//! A value carries its period in a CBOR tag. So members need not know its type, and older releases skip the tag and
-//! pass it on.
+//! A value carries its period in a CBOR tag. So members need not know its type.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -51,7 +51,7 @@ pub(crate) struct Hello {
     /// The kinds of live entries that it asks for.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) live: BTreeSet<Kind>,
-    /// Whether it accepts [`Update::Patch`].
+    /// Whether it accepts [`Update::Patch`]. Members refuse an observer that does not.
     #[serde(default)]
     pub(crate) patches: bool,
 }
@@ -257,7 +257,7 @@ pub(crate) enum Update {
     /// The first frame. It is repeated after each change of a member, or of `cut_off`.
     Members {
         members: Members,
-        /// `None` if the sender is in touch with its cluster, or is of release 0.3.0 or earlier.
+        /// `None` if the sender is in touch with its cluster.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cut_off: Option<CutOff>,
     },

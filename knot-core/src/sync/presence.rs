@@ -96,8 +96,7 @@ impl Presence {
         };
         records.retain(|record| record.server == peer);
         match records.first().and_then(Mark::read) {
-            // Releases before 0.3.0 send no marks.
-            None => Received { starts_over: false, records },
+            None => Received::default(),
             Some(Mark::Sequence { session, number }) => {
                 records.remove(0);
                 match incoming.arrive(now, session, number, &records) {
@@ -106,10 +105,6 @@ impl Presence {
                 }
             }
             Some(Mark::Receipt(receipt)) => {
-                if outgoing.has_forgotten() {
-                    self.last_session += 1;
-                    *outgoing = Outgoing::new(self.last_session, &self.own);
-                }
                 outgoing.confirm(now, receipt);
                 Received::default()
             }

@@ -141,7 +141,7 @@ async function ask() {
     const response = await request("/_knot/status");
     if (response.ok) return await response.json();
     if (response.status >= 500) return null;
-    // An older server passes the request to code-server, whose refusal is not such a problem.
+    // Only knot's own refusal counts, and not that of a proxy in front of it.
     const isProblem = response.headers.get("content-type") === "application/problem+json";
     return { is_ready: true, isRefused: isProblem && [401, 403, 404].includes(response.status) };
   } catch {

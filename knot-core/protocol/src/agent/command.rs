@@ -24,7 +24,7 @@ pub struct CommandSpec {
     /// use, and ends with its first process. The output of what it leaves running goes to the log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unattended: bool,
-    /// Makes the command a job. Older agents ignore this.
+    /// Makes the command a job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<Job>,
 }

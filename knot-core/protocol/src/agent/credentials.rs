@@ -46,21 +46,21 @@ pub enum Wanted {
         /// A request for user authentication (RFC 4252, section 7). Servers sign nothing else.
         data: Bytes,
     },
-    /// A [`Reply::Addresses`]. Servers before 0.3.0 end the stream instead.
+    /// A [`Reply::Addresses`].
     Addresses {},
-    /// A [`Reply::Postponed`]. Servers before 0.3.0 end the stream instead.
+    /// A [`Reply::Postponed`].
     Postponement {
         /// By how much to postpone the next stop; `None` for the default. A smaller unit would allow more edits.
         minutes: Option<u32>,
     },
-    /// A [`Reply::GitGate`]. An older server ends the stream without a reply.
+    /// A [`Reply::GitGate`].
     GitGate {},
-    /// A [`Reply::Revoked`]; [`Reply::Denied`] if the server knows of no end. An older one ends the stream.
+    /// A [`Reply::Revoked`]; [`Reply::Denied`] if the server knows of no end.
     Revocation {
         /// The receipt for the right of a lasting stream that waits.
         receipt: String,
     },
-    /// A [`Reply::Deadline`]. An older server ends the stream without a reply.
+    /// A [`Reply::Deadline`].
     Deadline {},
 }
 

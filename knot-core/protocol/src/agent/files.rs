@@ -154,7 +154,7 @@ pub struct Problem {
 impl Problem {
     /// The cause for a file whose content is there, but not from one moment. Fixed by the protocol.
     pub const CHANGED: &str = "the file changed while it was read";
-    /// The cause with which older agents report a device. Receivers ignore such a problem.
+    /// The cause with which stored snapshots of early releases list a device. Such a problem is no gap.
     pub const DEVICE: &str = "device files are not copied";
 }
 

@@ -33,10 +33,10 @@ pub enum Query {
     /// Connect to the editor. These are the checksums of its archives, by architecture. The result is an
     /// [`EditorState`].
     Editor(BTreeMap<String, String>),
-    /// Like [`Query::Work`], but the agent reuses no earlier count. Older agents treat both alike.
+    /// Like [`Query::Work`], but the agent reuses no earlier count.
     FreshWork,
     /// Kill all processes of [confined jobs](super::Job::confined). The result is the number of those that still run,
-    /// or `None` if the agent cannot tell. Older agents refuse it.
+    /// or `None` if the agent cannot tell.
     EndConfined,
 }
 
@@ -90,11 +90,10 @@ pub struct Listener {
     pub port: u16,
     /// The name of the program; that of the service if it runs in one; empty if the agent knows neither.
     pub program: String,
-    /// Whether the program speaks HTTP. The agent assumes so until a user's connection shows otherwise; older
-    /// agents report `None` until they know.
+    /// Whether the program speaks HTTP. The agent assumes so until a user's connection shows otherwise.
     pub speaks_http: Option<bool>,
     /// The name of the service that listens. If services share an address, it is known only for the ports that
-    /// they declare. Older agents report `None`.
+    /// they declare.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
     /// The port's number inside that service. It differs from `port` if that number leads elsewhere.

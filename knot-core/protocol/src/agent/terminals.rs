@@ -59,7 +59,7 @@ pub enum TerminalCreator {
     User,
     /// The token that the space is confined to. The terminal ends when the token is deleted.
     ConfinedToken,
-    /// The server or the agent is too old to say, or names a kind that this version does not know.
+    /// The creator was not named, or is of a kind that this version does not know.
     #[default]
     #[serde(other)]
     Unknown,

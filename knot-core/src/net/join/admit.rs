@@ -69,7 +69,7 @@ async fn complete_invitation(
             (id, reusable::replaced(shared, id, &server_info, replaces).await?)
         }
         (Right::Reusable(_), None) => {
-            return Err("this version cannot use a reusable token: upgrade it".to_owned());
+            return Err("the token is reusable, but was not used as one: copy it again".to_owned());
         }
     };
     if matches!(right, Right::Reusable(_)) && server_info.name.is_empty() {

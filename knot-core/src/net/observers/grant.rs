@@ -1,6 +1,4 @@
 //! Grants: the documents that say which key may observe which kinds.
-//!
-//! An older server stores a grant as a document of an unknown kind, and refuses its key.
 
 use std::collections::BTreeSet;
 

@@ -13,8 +13,6 @@ const CLOSE_REVOKED: u32 = 18;
 const CLOSE_BEHIND: u32 = 19;
 /// QUIC's close codes for TLS alerts (RFC 9001, section 4.8).
 const TLS_ALERTS: std::ops::Range<u64> = 0x100..0x200;
-/// The close code for the TLS alert `no_application_protocol`.
-const UNKNOWN_PROTOCOL: u64 = 0x100 + 120;
 
 /// The reason for which a member does not serve an observer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,13 +68,11 @@ impl From<ConnectionError> for Refusal {
                     _ => Self::Unavailable(reason),
                 }
             }
-            ConnectionError::ConnectionClosed(close) => match u64::from(close.error_code) {
-                UNKNOWN_PROTOCOL => denied("its version does not serve observers; upgrade it"),
-                code if TLS_ALERTS.contains(&code) => {
-                    denied("it does not know the ticket, or serves no observers; use a new ticket")
-                }
-                _ => Self::Unavailable(error.to_string()),
-            },
+            ConnectionError::ConnectionClosed(close)
+                if TLS_ALERTS.contains(&close.error_code.into()) =>
+            {
+                denied("it does not know the ticket, or serves no observers; use a new ticket")
+            }
             ConnectionError::TransportError(own) if TLS_ALERTS.contains(&own.code.into()) => {
                 denied("it is not a known member of the ticket's cluster; use a new ticket")
             }

@@ -59,7 +59,6 @@ pub(super) struct Session<'a> {
     /// The last condition that was sent to the observer.
     cut_off: Option<CutOff>,
     access: Access,
-    pub(super) takes_patches: bool,
     send: SendStream,
     receive: RecvStream,
     /// Frames that are not written yet.
@@ -83,13 +82,17 @@ impl<'a> Session<'a> {
         let stream = timeout(STALL_TIMEOUT, connection.accept_bi()).await.map_err(|_| slow())?;
         let (send, mut receive) = stream.map_err(|_| Refusal::broken())?;
         let hello: Hello = read(&mut receive).await?;
+        if !hello.patches {
+            return Err(Refusal::Denied(
+                "the observer's version is too old; upgrade it".to_owned(),
+            ));
+        }
         let access = Access::new(replica, grant, key, &hello)?;
         let session = Self {
             replica,
             condition,
             cut_off: None,
             access: access.clone(),
-            takes_patches: hello.patches,
             send,
             receive,
             buffer: Vec::new(),
@@ -196,7 +199,6 @@ impl<'a> Session<'a> {
         }
         // No patch begins at a state that this member has lacked, and none deletes a document.
         if let Some(patches) = patches
-            && self.takes_patches
             && !self.awaited.contains_key(&Key::Document(subject))
             && self.replica.heads(subject).is_some()
         {

@@ -17,15 +17,12 @@ use crate::{
 const MAX_MESSAGE_BYTES: usize = 32 << 10;
 /// How long to wait for a receipt before an empty message asks for it.
 const PROBE_DELAY: Duration = RECEIPT_DELAY.saturating_add(Duration::from_secs(1));
-/// The same after a dropped frame. A peer that sends no receipts also gets one window in this time.
+/// The same after a dropped frame.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The maximum number of messages that are remembered for such a peer.
-const MAX_REMEMBERED: usize = 1_024;
 
 #[derive(Debug)]
 struct Sent {
     number: u64,
-    at: Duration,
     subjects: Vec<DocId>,
     bytes: usize,
 }
@@ -33,9 +30,8 @@ struct Sent {
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     session: u64,
-    /// The number of the last message, and that number before the last flush.
+    /// The number of the last message.
     number: u64,
-    before_flush: u64,
     /// The subjects to send, each with whether it is new to the peer. A new one needs no withdrawal, so this
     /// has only subjects that exist here, or may exist there.
     unsent: BTreeMap<DocId, bool>,
@@ -43,9 +39,6 @@ pub(super) struct Outgoing {
     cursor: Option<DocId>,
     unconfirmed: VecDeque<Sent>,
     probe_at: Option<Duration>,
-    /// Whether the peer has sent a receipt. Releases before 0.3.0 never do.
-    confirms: bool,
-    has_forgotten: bool,
 }
 
 impl Outgoing {
@@ -64,23 +57,11 @@ impl Outgoing {
         }
     }
 
-    /// Returns whether unconfirmed messages were forgotten. Only a new session can then repair their loss.
-    pub(super) fn has_forgotten(&self) -> bool {
-        self.has_forgotten
-    }
-
     pub(super) fn missed(&mut self, now: Duration) {
         self.probe_at = self.probe_at.map(|at| at.min(now + PAUSE));
-        if !self.confirms {
-            let last =
-                self.unconfirmed.iter().rev().take_while(|sent| sent.number > self.before_flush);
-            self.unsent
-                .extend(last.flat_map(|sent| &sent.subjects).map(|subject| (*subject, false)));
-        }
     }
 
     pub(super) fn confirm(&mut self, now: Duration, receipt: Receipt) {
-        self.confirms = true;
         if receipt.session != self.session {
             return;
         }
@@ -100,12 +81,11 @@ impl Outgoing {
         own: &BTreeMap<DocId, Bytes>,
     ) -> Vec<Vec<Record>> {
         let mut messages = Vec::new();
-        self.before_flush = self.number;
         if self.number == 0 {
             messages.push(vec![self.next_mark(me)]);
             self.remember(now, Vec::new(), 0);
         }
-        while !self.unsent.is_empty() && self.has_room(now) {
+        while !self.unsent.is_empty() && self.has_room() {
             let (subjects, bytes) = self.take_unsent(own);
             let mut message = vec![self.next_mark(me)];
             message.extend(subjects.iter().map(|&subject| Record {
@@ -131,19 +111,13 @@ impl Outgoing {
     }
 
     fn remember(&mut self, now: Duration, subjects: Vec<DocId>, bytes: usize) {
-        if self.unconfirmed.len() == MAX_REMEMBERED {
-            self.unconfirmed.pop_front();
-            self.has_forgotten = true;
-        }
-        self.unconfirmed.push_back(Sent { number: self.number, at: now, subjects, bytes });
+        self.unconfirmed.push_back(Sent { number: self.number, subjects, bytes });
         self.probe_at.get_or_insert(now + PROBE_DELAY);
     }
 
-    fn has_room(&self, now: Duration) -> bool {
-        let open =
-            self.unconfirmed.iter().rev().take_while(|sent| self.confirms || now < sent.at + PAUSE);
-        let (len, bytes) = open.fold((0, 0), |(len, bytes), sent| (len + 1, bytes + sent.bytes));
-        len < WINDOW_LEN && bytes < WINDOW_BYTES
+    fn has_room(&self) -> bool {
+        let bytes: usize = self.unconfirmed.iter().map(|sent| sent.bytes).sum();
+        self.unconfirmed.len() < WINDOW_LEN && bytes < WINDOW_BYTES
     }
 
     /// Removes the subjects of one message, and returns them with their weight.

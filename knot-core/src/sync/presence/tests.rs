@@ -104,7 +104,7 @@ fn nothing_waits_for_a_stalled_peer_of_subjects_that_come_and_go() {
 }
 
 #[test]
-fn a_peer_that_answers_late_gets_a_new_session() {
+fn a_peer_that_answers_late_gets_everything() {
     let mut pair = Pair::new();
     for n in 0..1_100 {
         pair.publish(n, Some(1));
@@ -114,7 +114,7 @@ fn a_peer_that_answers_late_gets_a_new_session() {
 }
 
 #[test]
-fn an_older_release_gets_everything_despite_dropped_frames() {
+fn everything_arrives_in_small_frames_despite_dropped_ones() {
     let mut pair = Pair::new();
     (0..500).for_each(|n| pair.publish(n, Some(9_000)));
     for round in 0..20 {
@@ -123,21 +123,22 @@ fn an_older_release_gets_everything_despite_dropped_frames() {
             pair.sender.missed(pair.now, B);
             continue;
         }
-        for (_, message) in sends {
-            wire::encode_frame(&message, 64 << 10).unwrap();
-            pair.show(records(message));
+        for send in sends {
+            wire::encode_frame(&send.1, 64 << 10).unwrap();
+            pair.deliver(send);
         }
     }
-    assert!(pair.shown == pair.sender.own, "the two ends differ");
+    pair.settle();
 }
 
 #[test]
-fn presence_without_a_mark_counts_only_for_its_sender() {
+fn presence_counts_only_for_its_sender_and_with_a_mark() {
     let subject = DocId { kind: Kind::new("thing"), uuid: Uuid::nil() };
     let of = |server| Record { subject, server, run: 1, n: 1, value: Some(Bytes::new()) };
     let mut pair = Pair::new();
-    assert_eq!(pair.receiver.receive(pair.now, A, vec![of(B), of(A)]).records, [of(A)]);
-    assert_eq!(pair.settle(), 0);
+    assert_eq!(pair.receiver.receive(pair.now, A, vec![of(A)]).records, []);
+    let mark = Mark::Sequence { session: 1, number: 1 }.to_record(A);
+    assert_eq!(pair.receiver.receive(pair.now, A, vec![mark, of(B), of(A)]).records, [of(A)]);
 }
 
 proptest! {

@@ -138,10 +138,25 @@ fn observer_misses_a_deletion() {
 }
 
 #[test]
+fn an_observer_that_takes_no_patches_is_refused() {
+    quic::run(async {
+        let site = Site::new(1).await;
+        let connection = site.dial(&site.invite().await, b"knot-observer/1", 2).await.unwrap();
+        let (mut send, _receive) = connection.open_bi().await.unwrap();
+        let rules = BTreeMap::<String, String>::new();
+        let hello = BTreeMap::from([("kinds", BTreeMap::from([("flag", rules)]))]);
+        wire::write_frame(&mut send, &hello, 1_000).await.unwrap();
+        let reason = connection.closed().await.to_string();
+        assert!(reason.contains("too old; upgrade it"), "{reason}");
+    });
+}
+
+#[test]
 fn stalled_observer_costs_bounded_memory() {
     #[derive(Serialize)]
     struct Hello {
         kinds: BTreeMap<&'static str, BTreeMap<String, String>>,
+        patches: bool,
     }
     #[derive(Serialize)]
     struct Page {
@@ -158,7 +173,7 @@ fn stalled_observer_costs_bounded_memory() {
         // This one asks for everything, and reads nothing.
         let stalled = site.dial(&ticket, b"knot-observer/1", 2).await.unwrap();
         let (mut send, _unread) = stalled.open_bi().await.unwrap();
-        let hello = Hello { kinds: [("flag", BTreeMap::new())].into() };
+        let hello = Hello { kinds: [("flag", BTreeMap::new())].into(), patches: true };
         wire::write_frame(&mut send, &hello, 1_000).await.unwrap();
         wire::write_frame(&mut send, &Page { held: [], is_last: true }, 1_000).await.unwrap();
         assert!(eventually(|| site.grants(0).connected() == 2).await);

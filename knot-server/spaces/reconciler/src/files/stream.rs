@@ -124,15 +124,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 
 impl<R: AsyncRead + Send + Unpin> Items for Reader<R> {
     async fn next(&mut self) -> Result<Option<Item>, Failure> {
-        loop {
-            let item = receive(&mut self.from).await?;
-            self.sequence.accept(&item)?;
-            match item {
-                Item::Problem(problem) if problem.cause == Problem::DEVICE => {}
-                Item::End => return Ok(None),
-                item => return Ok(Some(item)),
-            }
-        }
+        let item = receive(&mut self.from).await?;
+        self.sequence.accept(&item)?;
+        Ok(Some(item).filter(|item| !matches!(item, Item::End)))
     }
 }
 
@@ -217,27 +211,6 @@ impl Writer {
             Written::Failed(problem) => {
                 Err(AttemptError::Failed(shorten(&format!("cannot write {problem}"))))
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use knot_core::agent::files::Entry;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_device_from_an_older_agent_is_not_a_problem() {
-        let problem =
-            |cause: &str| Item::Problem(Problem { path: "a".into(), cause: cause.into() });
-        let root = Item::Entry(Entry::default());
-        let items =
-            [root.clone(), problem("device files are not copied"), problem("no"), Item::End];
-        let frames = items.map(|item| wire::encode_frame(&item, MAX_AGENT_FRAME).unwrap()).concat();
-        let mut reader = Reader { from: frames.as_slice(), sequence: Sequence::default() };
-        for expected in [Some(root), Some(problem("no")), None] {
-            assert_eq!(reader.next().await.ok(), Some(expected));
         }
     }
 }
