@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use serde_json::{Value, json};
 
 use super::text::{clean, clean_json};
-use knot_api::{Clash, Clashes, Problem};
+use knot_api::{Clash, Clashes, Problem, UnknownResource};
 
 /// Exit code of a failed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,6 +174,11 @@ impl Failure {
     pub(crate) fn clashes(&self) -> Vec<Clash> {
         let clashes = serde_json::from_value(self.problem.clone());
         clashes.map(|Clashes { clashes }| clashes).unwrap_or_default()
+    }
+
+    /// Returns the resource that the server has not found, if it names one.
+    pub(crate) fn unknown_resource(&self) -> Option<UnknownResource> {
+        serde_json::from_value(self.problem.clone()).ok()
     }
 
     /// Whether the same request may succeed later.

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use knot_api::{
-    User,
+    UnknownResource, User,
     nearest::{nearest, question},
     routes::{self, Entry},
 };
@@ -34,8 +34,8 @@ const LISTS: [(&str, Entry<0>, &str); 11] = [
 
 /// Adds the nearest names to the failure for an unknown one.
 pub(crate) async fn add_to(context: &Context, failure: Failure) -> Failure {
-    let message = failure.to_string();
-    add(context, failure, suggestion(context, &message)).await
+    let Some(unknown) = failure.unknown_resource() else { return failure };
+    add(context, failure, suggestion(context, &unknown)).await
 }
 
 /// Adds the question that a search returns to the failure for an unknown name. JSON stays as the server has sent it.
@@ -53,10 +53,9 @@ pub(crate) async fn add(
     }
 }
 
-/// Servers of all releases name the resource and the key in the same words, and in no field.
-async fn suggestion(context: &Context, message: &str) -> Option<String> {
-    let (what, rest) = message.strip_prefix("there is no ")?.split_once(" `")?;
-    let (typed, _) = rest.split_once('`')?;
+/// Returns the question with the nearest names in the list of a resource.
+async fn suggestion(context: &Context, unknown: &UnknownResource) -> Option<String> {
+    let (what, typed) = (unknown.resource.as_str(), unknown.key.as_str());
     let (_, list, field) = LISTS.into_iter().find(|(known, ..)| *known == what)?;
     let client = context.client().ok()?;
     // All users name others, but few may list them, and the activity log would show the refusal.

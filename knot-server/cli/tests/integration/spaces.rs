@@ -1,7 +1,7 @@
 //! The output and the exit codes of `knot space`.
 
 use axum::extract::ws::{CloseFrame, Message, WebSocketUpgrade, close_code};
-use axum::{Json, Router, routing::get};
+use axum::{Json, Router, http::StatusCode, routing::get};
 use serde_json::json;
 
 use crate::server::{Script, TestServer, space};
@@ -114,6 +114,28 @@ fn stopping_several_spaces_continues_after_a_failure() {
     let (status, output, errors) = run(knot(&server, &["space", "stop", "one", "two", "dev"]));
     assert!(status == 4 && output.starts_with("dev is stopped"), "{output}{errors}");
     assert!(errors.contains("called one") && errors.contains("called two"), "{errors}");
+}
+
+#[test]
+fn a_suggestion_follows_the_fields_of_a_problem_and_not_its_words() {
+    let sentence = "there is no space `deb`, or you may not see it: check the list";
+    for (detail, has_fields, expected) in [
+        ("nothing found: check the list", true, "nothing found: did you mean `dev`?"),
+        (sentence, false, sentence),
+    ] {
+        let mut problem = json!({
+            "type": "about:blank", "title": "Not found", "status": 404, "code": "not_found", "detail": detail,
+        });
+        if has_fields {
+            problem["resource"] = json!("space");
+            problem["key"] = json!("deb");
+        }
+        let routes =
+            Router::new().route("/api/v1/spaces/deb", get((StatusCode::NOT_FOUND, Json(problem))));
+        let server = TestServer::with_routes(Script::default(), routes);
+        let (status, _, errors) = run(knot(&server, &["space", "show", "deb"]));
+        assert_eq!((status, errors), (4, format!("knot: {expected}\n")));
+    }
 }
 
 #[test]

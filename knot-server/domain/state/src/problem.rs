@@ -211,6 +211,8 @@ pub struct Problem {
     pub retry_after: Option<u64>,
     /// The fields that another user has changed too.
     pub clashes: Option<Box<knot_api::Clashes>>,
+    /// The resource that was not found.
+    pub unknown: Option<Box<knot_api::UnknownResource>>,
 }
 
 impl Problem {
@@ -223,6 +225,7 @@ impl Problem {
             field: None,
             retry_after: None,
             clashes: None,
+            unknown: None,
         }
     }
 
@@ -244,10 +247,9 @@ impl Problem {
                 mark.whereabouts()
             ));
         }
-        Self::new(
-            Code::NotFound,
-            format!("there is no {what} `{key}`, or you may not see it: check the list"),
-        )
+        let detail = format!("there is no {what} `{key}`, or you may not see it: check the list");
+        let unknown = Box::new(knot_api::UnknownResource { resource: what.to_owned(), key });
+        Self { unknown: Some(unknown), ..Self::new(Code::NotFound, detail) }
     }
 
     /// Returns the problem for a request that needs data that this server lacks.
@@ -295,6 +297,8 @@ struct Body<'a> {
     field: Option<&'a str>,
     #[serde(flatten)]
     clashes: Option<&'a knot_api::Clashes>,
+    #[serde(flatten)]
+    unknown: Option<&'a knot_api::UnknownResource>,
 }
 
 impl IntoResponse for Problem {
@@ -302,7 +306,8 @@ impl IntoResponse for Problem {
         // The location already contains a field.
         let field = self.field.as_deref().filter(|_| self.location.is_none());
         let (location, clashes) = (self.location.as_ref(), self.clashes.as_deref());
-        let body = Json(Body { problem: self.body(), location, field, clashes });
+        let unknown = self.unknown.as_deref();
+        let body = Json(Body { problem: self.body(), location, field, clashes, unknown });
         let mut response = (self.code.status(), body).into_response();
         response.extensions_mut().insert(self.code);
         let headers = response.headers_mut();

@@ -111,6 +111,15 @@ pub struct Problem {
     pub detail: String,
 }
 
+/// What a problem with the code `not_found` also contains, if the request has named the resource.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UnknownResource {
+    /// The kind of resource, such as `space` or `template`.
+    pub resource: String,
+    /// The name or identifier that was not found, cut to 80 characters.
+    pub key: String,
+}
+
 /// A field with concurrent values from several servers. One value is in effect; the others are kept
 /// until a user writes the field again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]

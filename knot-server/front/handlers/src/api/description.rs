@@ -20,7 +20,7 @@ use super::endpoint::{Endpoint, Schemas};
 #[openapi(
     info(title = "knot", description = "Development environments on a team's own machines."),
     components(schemas(
-        knot_api::Problem, knot_api::Clashes,
+        knot_api::Problem, knot_api::Clashes, knot_api::UnknownResource,
         knot_api::exec::Open, knot_api::exec::ClientMessage, knot_api::exec::ServerMessage,
         knot_api::terminals::View, knot_api::terminals::ClientMessage, knot_api::terminals::ServerMessage,
         knot_api::routes::SshRequest, knot_api::routes::SshEvent,
