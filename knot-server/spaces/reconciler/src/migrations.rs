@@ -2,6 +2,7 @@
 
 pub(crate) mod archives;
 pub(crate) mod origins;
+pub(crate) mod services;
 
 use knot_core::replica::EditError;
 use knot_facts::backups::untouched;

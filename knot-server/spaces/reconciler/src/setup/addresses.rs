@@ -4,8 +4,8 @@
 //! until its address is known. If services share an address and declare the same port, the later
 //! one does not start.
 
+mod guessed_ports;
 mod numbers;
-mod released;
 #[cfg(test)]
 mod tests;
 
@@ -18,8 +18,6 @@ use knot_core::model::Omission;
 use knot_devcontainer::Networking;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::released::as_released;
-
 /// The address of a service that does not run. A connection to it fails at once.
 pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
 /// Stands for a container's own address until that is known. A program can both listen on it and connect to it.
@@ -29,11 +27,11 @@ pub(super) const PENDING: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 #[derive(Clone, Default)]
 pub(super) struct Member {
     pub(super) name: String,
-    /// Without a group for a service of the template, and for one that the space has had since 0.2.0 or earlier.
+    /// Without a group for a service of the template, and for one whose recipe has the layout of 0.2.0.
     pub(super) networking: Networking,
     /// The ports that its image declares.
     pub(super) exposed: BTreeSet<u16>,
-    /// Whether the [`released`] rule assumes that it listens on other ports.
+    /// Whether the [guess](guessed_ports) is that it listens on other ports.
     pub(super) ignores_exposed: bool,
 }
 
@@ -219,7 +217,7 @@ impl Addresses {
         Place::Own(names.clone())
     }
 
-    /// Lists two services that share an address only because of the [`released`] rule.
+    /// Lists two services that share an address only because of the [guess](guessed_ports) of their ports.
     fn list_possible_clash(&mut self, service: &Member, all: &[Member]) {
         let possible = |one: &Member| {
             if one.ignores_exposed { &one.exposed | one.ports() } else { one.ports().clone() }

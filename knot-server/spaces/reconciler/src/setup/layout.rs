@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     files::volumes::{self, HOME_VOLUME, OTHER_VOLUMES},
+    migrations::services::spare,
     record::{self, notices},
 };
 
@@ -183,7 +184,7 @@ impl Setup<'_> {
         if let Origin::Repository { saved, .. } = origin {
             let (mut old, of_template) = (saved.old_services(), self.template.declared_services());
             old.retain(|name| !of_template.contains_key(name));
-            self.reporter.omit(limits::spare(&spec, &mut services, &old));
+            self.reporter.omit(spare(&spec, &mut services, &old));
         }
         self.reporter.omit(limits::divide(&mut spec, &mut services, self.template.shm_size));
         let services = services.into_iter().zip(awaited).collect();

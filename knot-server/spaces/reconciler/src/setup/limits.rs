@@ -4,8 +4,6 @@
 //! Its `CgroupParent` only names a group, and systemd can reset limits that are written there (moby issue 33876).
 //! Podman 4.2 and later can limit a pod, but each system would need a new container to join one.
 
-use std::collections::BTreeSet;
-
 use knot_core::{agent::workspace::EXITED_PREFIX, model::Omission};
 use knot_devcontainer::{Limits, harmless};
 use knot_engine::{InstanceSpec, MilliCpus, ServiceSpec, Services};
@@ -14,8 +12,6 @@ use knot_engine::{InstanceSpec, MilliCpus, ServiceSpec, Services};
 const MIN_MEMORY: u64 = 6 << 20;
 /// The minimum of CPUs that engines accept, in thousandths.
 const MIN_MILLICPUS: u64 = 10;
-/// The size of `/dev/shm` that engines give by default, in bytes.
-const DEFAULT_SHM: u64 = 64 << 20;
 /// The exit status after SIGKILL, with which the kernel enforces a memory limit.
 const KILLED: i32 = 137;
 
@@ -28,34 +24,6 @@ pub(super) fn asking(limits: Limits, container: InstanceSpec) -> InstanceSpec {
         shm_size: limits.shm_size,
         ..container
     }
-}
-
-/// Drops those requests of the `old` services that are lower than their part under release 0.2.0, and returns them.
-pub(super) fn spare(
-    space: &InstanceSpec,
-    services: &mut [ServiceSpec],
-    old: &BTreeSet<String>,
-) -> Vec<Omission> {
-    let (count, mut omissions) = (services.len(), Vec::new());
-    let is_lower = |asked: u64, all: Option<u64>| all.is_none_or(|all| asked < usual(all, count));
-    for ServiceSpec { name, container, .. } in
-        services.iter_mut().filter(|one| old.contains(&one.name))
-    {
-        let InstanceSpec { memory, cpus: share, max_processes, shm_size, .. } = container;
-        let processes = Some(space.process_limit());
-        let dropped = [
-            memory.take_if(|asked| is_lower(*asked, space.memory)).map(|_| "memory"),
-            share.take_if(|asked| is_lower(asked.0.into(), millicpus(space))).map(|_| "cpus"),
-            max_processes.take_if(|asked| is_lower(*asked, processes)).map(|_| "pids_limit"),
-            shm_size.take_if(|asked| *asked < DEFAULT_SHM).map(|_| "shm_size"),
-        ];
-        omissions.extend(dropped.into_iter().flatten().map(|key| Omission {
-            source: format!("service {name}"),
-            what: format!("its lower {key}"),
-            why: harmless("the service keeps the limit that an earlier release has given it"),
-        }));
-    }
-    omissions
 }
 
 /// Returns the part of a service that asks for nothing: a quarter for each, and at most half for all.
@@ -193,6 +161,7 @@ fn mebibytes(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::migrations::services::spare;
 
     #[test]
     fn requests_count_within_the_total_and_the_largest_shrink() {

@@ -17,8 +17,8 @@ use knot_facts::failure::Failure;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Watched, addresses::as_released};
-use crate::context::own_images;
+use super::Watched;
+use crate::{context::own_images, migrations::services::as_released};
 
 /// Maximum size of a description, in bytes. The engine sends it with each list of containers.
 const MAX_LEN: usize = 512 << 10;

@@ -266,7 +266,7 @@ impl Setup<'_> {
                 exposed: one.exposed.clone(),
                 ignores_exposed: false,
             };
-            member.with_released_ports(&one.spec, one.is_of_repository)
+            member.with_guessed_ports(&one.spec, one.is_of_repository)
         }));
         let has_network = self.driver.services().is_some_and(|one| one.gives_addresses(spec));
         let mut addresses = Addresses::of(space, &members, has_network);

@@ -4,6 +4,7 @@ use knot_core::model::{PortAccess, PortGrant, Space, SpaceStatus};
 use knot_engine::ServiceSpec;
 
 use super::*;
+use crate::migrations::services::as_released;
 
 fn member(name: &str, group: Option<&str>, exposed: u16) -> Member {
     let mut one = Member { name: name.to_owned(), exposed: [exposed].into(), ..Member::default() };
@@ -197,8 +198,7 @@ fn a_service_that_a_release_kept_on_localhost_stays_there_with_a_notice() {
     let mut spec = ServiceSpec::default();
     spec.container.environment.insert("PGPORT".to_owned(), "5433".to_owned());
     let place = |test: Member, is_of_repository: bool, has_network: bool| {
-        let services =
-            [member("db", None, 5432), test.with_released_ports(&spec, is_of_repository)];
+        let services = [member("db", None, 5432), test.with_guessed_ports(&spec, is_of_repository)];
         Addresses::of(&Networking::default(), &services, has_network)
     };
     for (is_of_repository, has_network) in

@@ -1,31 +1,14 @@
-//! The rules of release 0.2.0 that keep services on `localhost`, even two of one image.
+//! Guesses the ports of the services that no Compose file places: those of a template, and those of a recipe of 0.2.0.
 //!
-//! Its spaces and templates rely on the result, so the rules never change. They place no service that is new to a space.
+//! The guess keeps services on `localhost`, even two of one image. Templates rely on that, so users get a warning instead.
 
-use std::collections::BTreeSet;
-
-use knot_devcontainer::Networking;
 use knot_engine::ServiceSpec;
 
 use super::Member;
 
-/// Takes the group from a container that keeps the address of the space, whose own group is `of_space`. `old` names the
-/// containers that the space has had since 0.2.0.
-pub(in crate::setup) fn as_released(
-    mut networking: Networking,
-    of_space: Option<&str>,
-    old: &BTreeSet<String>,
-) -> Networking {
-    let is_old = networking.names.first().is_some_and(|name| old.contains(name));
-    networking.group.take_if(|group| {
-        (!old.is_empty() && of_space == Some(group.as_str())) || (is_old && old.contains(&*group))
-    });
-    networking
-}
-
 impl Member {
-    /// Gives a service without a group the ports that 0.2.0 has assumed. The port in a template's `health` comes first.
-    pub(in crate::setup) fn with_released_ports(
+    /// Gives a service without a group the ports that it probably uses. The port in a template's `health` comes first.
+    pub(in crate::setup) fn with_guessed_ports(
         mut self,
         spec: &ServiceSpec,
         is_of_repository: bool,
