@@ -8,7 +8,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_facts::journal::Journals;
-use knot_lasting::{Message, Reply, Request, Status};
+use knot_lasting::{Message, Reply, Request};
 use knot_server_rules::spaces::inside;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
@@ -255,25 +255,9 @@ async fn the_review_has_a_command_once_with_the_input_and_end_of_a_later_link() 
 }
 
 #[tokio::test]
-async fn the_server_stands_in_for_an_older_agent() {
+async fn an_agent_that_cannot_read_the_request_refuses_the_stream() {
     let (server, root) = server_with_space().await;
-    let unknown = || FromAgent::Failed("unknown variant".to_owned());
-    let mut link = Link::replied(&server, &root, "exec", unknown()).await;
-    assert_eq!(link.receive().await, Some(Reply::Attached(knot_lasting::ONE_LINK)));
-    let mut status = Status::default();
-    status.limit = 1_000;
-    link.send(Message::Status(status)).await;
-    link.send(Message::Open(Box::new(exec()))).await;
-    link.send(Message::Data(frame(&ToAgent::StdinEof))).await;
-    let (_, mut agent) = server.agents.next_session().await;
-    assert_eq!(read(&mut agent).await, Some(exec()));
-    assert_eq!(read(&mut agent).await, Some(ToAgent::StdinEof));
-    let exit = FromAgent::Exit(Exit::Code(0));
-    write(&mut agent, &exit).await;
-    while link.receive::<Message>().await.unwrap() != Message::Data(frame(&exit)) {}
-    drop(link);
-    assert_eq!(read::<ToAgent>(&mut agent).await, None, "the session ends with its link");
-
-    let mut link = Link::replied(&server, &root, &resume(1), unknown()).await;
-    assert!(matches!(link.receive().await, Some(Reply::Refused(why)) if why.contains("restarted")));
+    let unknown = FromAgent::Failed("unknown variant".to_owned());
+    let mut link = Link::replied(&server, &root, "exec", unknown).await;
+    assert_eq!(link.receive().await, Some(Reply::Refused("unknown variant".to_owned())));
 }
