@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use knot_core::{
-    agent::{Answer, Open, Refusal, Target},
+    agent::{Answer, Open, Refusal},
     id::{Id, ServerId},
     model::{Space, SpaceStatus, User},
     net::AgentRoute,
@@ -189,8 +189,6 @@ pub struct Session {
     pub reader: AgentReader,
     /// The data to the agent.
     pub writer: AgentWriter,
-    /// The address that the agent listens on, if it was asked to listen.
-    pub bound: Option<Target>,
     /// Cancelled when new streams take another route. This one then waits for the network.
     pub lost: CancellationToken,
 }
@@ -211,8 +209,7 @@ pub async fn open_ready(
     open: &Open,
 ) -> Result<Session, Error> {
     match ask(reach, space, open).await? {
-        (Answer::Ready, session) => Ok(session),
-        (Answer::Listening(at), session) => Ok(Session { bound: Some(at), ..session }),
+        (Answer::Ready | Answer::Listening(_), session) => Ok(session),
         (Answer::Refused { refusal, why }, _) => Err(Error::Refused { refusal, why }),
     }
 }
@@ -283,7 +280,7 @@ pub async fn open_files(
         let (mut reader, writer) = stream.await?;
         match wire::read_frame(&mut reader, MAX_AGENT_FRAME).await {
             Ok(Some(Answer::Ready)) => {
-                Ok(Session { reader, writer, bound: None, lost: CancellationToken::new() })
+                Ok(Session { reader, writer, lost: CancellationToken::new() })
             }
             Ok(Some(Answer::Refused { refusal, why })) => Err(Error::Refused { refusal, why }),
             _ => Err(failed("the space's home has not opened its files: try again")),
@@ -302,7 +299,7 @@ async fn send_first(
         let (reader, mut writer, lost) = reach.open_routed(space).await?;
         let sent = wire::write_frame(&mut writer, first, MAX_AGENT_FRAME).await;
         sent.map_err(|error| ReachError::Failed(error.to_string()))?;
-        Ok(Session { reader, writer, bound: None, lost })
+        Ok(Session { reader, writer, lost })
     });
     opened.await.unwrap_or_else(|_| Err(response_timeout()))
 }
