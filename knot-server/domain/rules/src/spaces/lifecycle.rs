@@ -151,7 +151,7 @@ pub(super) async fn create_with(
                 "the template of {} is deleted, or you may not use it: ask an admin",
                 origin.name
             );
-            Problem { detail, ..problem }
+            Problem::new(Code::NotFound, detail)
         }
         _ => problem,
     })?;
