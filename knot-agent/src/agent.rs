@@ -245,7 +245,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         workspace: workspace.as_ref().map_or_else(|| watch::channel(None).1, Workspace::reports),
         disk: disk.clone(),
     };
-    let monitor = Monitor { activity, config, startup, report_updates, shell: shell.clone(), home };
+    let monitor = Monitor { activity, config, startup, report_updates, shell: shell.clone() };
 
     let lifetime = async {
         // The file of a script that still runs must outlive the stop.
@@ -275,7 +275,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         () = lifetime => Ok(()),
         reaped = children.reap() => reaped.map_err(Error::Runtime),
         failed = links => failed,
-        never = monitor.run_with(commands) => match never {},
+        never = monitor.run(commands) => match never {},
         never = log_receiver.run(tokio::io::stderr()) => match never {},
         never = forwards.run() => match never {},
         never = inside.serve(socket) => match never {},

@@ -4,13 +4,7 @@
 //! *any* child, and passes each exit status to the task that started the process. Nothing else in
 //! the agent may wait for a process, or it would take another task's status.
 
-use std::{
-    collections::HashMap,
-    io,
-    process::{Command, Stdio},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, io, process::Command, sync::Arc, time::Duration};
 
 use knot_protocol::agent::Exit;
 use parking_lot::{Mutex, MutexGuard};
@@ -167,12 +161,6 @@ pub async fn hang_up(group: Group) {
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Makes the command the leader of a new process group, and sets its stdin.
-pub fn in_own_group(command: &mut Command, input: Stdio) -> &mut Command {
-    use std::os::unix::process::CommandExt as _;
-    command.process_group(0).stdin(input)
 }
 
 fn exit_of(status: WaitStatus) -> Option<Exit> {

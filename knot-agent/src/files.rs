@@ -34,24 +34,24 @@ const BUFFER: usize = 128 << 10;
 const NICENESS: i32 = 10;
 
 /// The trees that this agent serves.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Trees {
     paths: BTreeMap<Uuid, PathBuf>,
     writable: bool,
-    /// Returns the time, in place of the system's clock.
-    clock: Option<fn() -> Timestamp>,
+    /// Decides whether a change of a volume is too recent for a stamp.
+    clock: fn() -> Timestamp,
+}
+
+impl Default for Trees {
+    fn default() -> Self {
+        Self::new(BTreeMap::new(), false, Timestamp::now)
+    }
 }
 
 impl Trees {
     /// Serves the directories at these paths. They may be writable only if nothing else uses them.
-    pub fn new(paths: BTreeMap<Uuid, PathBuf>, writable: bool) -> Self {
-        Self { paths, writable, clock: None }
-    }
-
-    /// Sets the clock that decides whether a change of a volume is too recent for a stamp.
-    #[must_use]
-    pub fn with_clock(self, clock: fn() -> Timestamp) -> Self {
-        Self { clock: Some(clock), ..self }
+    pub fn new(paths: BTreeMap<Uuid, PathBuf>, writable: bool, clock: fn() -> Timestamp) -> Self {
+        Self { paths, writable, clock }
     }
 
     /// Returns the paths of all trees except for a system.
@@ -101,7 +101,7 @@ impl Trees {
         if let Request::Read { tree } = request {
             // A user or a paused space may be waiting for a helper.
             let yields = !self.writable;
-            let now = self.clock.unwrap_or(Timestamp::now);
+            let now = self.clock;
             return Ok(
                 send_tree(root?, self.is_system(tree), yields, scope, now, send, receive).await?
             );

@@ -13,6 +13,7 @@ use knot_protocol::{
         ADDRESSES_VARIABLE, COMMAND_VARIABLE, Command, CommandSpec, LAUNCH_VARIABLE, Launch,
         RUNTIME_VARIABLE, TREES_VARIABLE, workspace::SETTINGS_PATH,
     },
+    clock::Timestamp,
     net::{KeyPair, keys},
 };
 use serde::de::DeserializeOwned;
@@ -77,7 +78,7 @@ impl Settings {
             if command.is_empty() { Vec::new() } else { parse(COMMAND_VARIABLE, &command)? };
         let paths = environment.remove(OsStr::new(TREES_VARIABLE));
         let paths = paths.map(|paths| parse(TREES_VARIABLE, &paths)).transpose()?;
-        let trees = Trees::new(paths.unwrap_or_default(), launch.helper);
+        let trees = Trees::new(paths.unwrap_or_default(), launch.helper, Timestamp::now);
         // The agent reads these from its own environment when it needs them.
         environment.remove(OsStr::new(ADDRESSES_VARIABLE));
         environment.remove(OsStr::new(RUNTIME_VARIABLE));

@@ -152,11 +152,6 @@ impl Links {
         waits.min()
     }
 
-    /// Returns the number of servers that have welcomed the agent, except draining ones.
-    pub fn linked_count(&self) -> usize {
-        self.active().filter(|server| server.state != State::Dialling).count()
-    }
-
     fn is_active(&self, id: Uuid) -> bool {
         self.servers.get(&id).is_some_and(|server| server.state.is_active())
     }

@@ -13,12 +13,10 @@ use knot_protocol::agent::{
 use tokio::{sync::watch, task::JoinSet, time::sleep_until};
 
 use crate::{
-    account::Account,
     activity::Activity,
     checks::{Check, HealthChecks},
     disk::{DiskScan, Schedule, Size},
     probe,
-    program::{self, Environment},
     script::Shell,
     usage::Sample,
 };
@@ -41,8 +39,6 @@ pub struct Monitor {
     pub report_updates: watch::Sender<Report>,
     /// Runs health checks that are commands.
     pub shell: Shell,
-    /// The directory whose disk usage is reported.
-    pub home: PathBuf,
 }
 
 /// The template's health command, and the state of its main command and of the workspace.
@@ -59,12 +55,6 @@ pub(crate) struct Commands {
 }
 
 impl Commands {
-    fn none(home: PathBuf) -> Self {
-        let (main_failure, workspace) = (watch::channel(None).1, watch::channel(None).1);
-        let disk = DiskScan { directories: vec![home], volumes: Vec::new(), has_system: false };
-        Self { health: None, main_failure, workspace, disk }
-    }
-
     /// Returns the check to run. One that got its expressions after this start waits for the next.
     fn health_check(&self, config: &MonitorConfig) -> Option<HealthCheck> {
         let check = config.health.clone()?;
@@ -75,11 +65,6 @@ impl Commands {
     }
 }
 
-/// Returns the home directory, whose disk usage is reported.
-pub fn home(environment: &Environment) -> PathBuf {
-    scanned(program::home(environment, &Account::current()))
-}
-
 /// Returns the directory to scan in place of a home directory.
 pub(crate) fn scanned(home: PathBuf) -> PathBuf {
     // A scan of the root directory would count the image and `/proc`.
@@ -87,14 +72,8 @@ pub(crate) fn scanned(home: PathBuf) -> PathBuf {
 }
 
 impl Monitor {
-    /// Watches a space without a main command, and reports for as long as the future is polled.
-    pub async fn run(self) -> Infallible {
-        let commands = Commands::none(self.home.clone());
-        self.run_with(commands).await
-    }
-
     /// Watches and reports for as long as the future is polled.
-    pub(crate) async fn run_with(mut self, mut commands: Commands) -> Infallible {
+    pub(crate) async fn run(mut self, mut commands: Commands) -> Infallible {
         let mut state = State::new(Instant::now());
         let mut checks: JoinSet<(Check, Result<String, String>)> = JoinSet::new();
         let mut disk_scans: JoinSet<(Size, Option<u64>)> = JoinSet::new();
@@ -246,7 +225,17 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{children::Children, program::CommandContext};
+    use crate::{
+        children::Children,
+        program::{CommandContext, Environment},
+    };
+
+    fn no_commands() -> Commands {
+        let (main_failure, workspace) = (watch::channel(None).1, watch::channel(None).1);
+        let directories = vec![PathBuf::from("/nowhere")];
+        let disk = DiskScan { directories, volumes: Vec::new(), has_system: false };
+        Commands { health: None, main_failure, workspace, disk }
+    }
 
     /// Returns a monitor and the receiver of its reports.
     fn fixture() -> (Monitor, watch::Receiver<Report>) {
@@ -258,7 +247,6 @@ mod tests {
             startup: watch::channel(Startup::default()).1,
             report_updates,
             shell: Shell { context, children: Children::default() },
-            home: PathBuf::from("/nowhere"),
         };
         (monitor, reports)
     }
@@ -271,7 +259,7 @@ mod tests {
                 commands.health_check(&MonitorConfig { health, ..MonitorConfig::default() });
             check.map(|check| check.probe.to_string())
         };
-        let mut commands = Commands::none(PathBuf::new());
+        let mut commands = no_commands();
         assert_eq!(probe(&commands, "exec:ls ${{ .var.a }}"), None);
         commands.health = Some("ls a".to_owned());
         assert_eq!(probe(&commands, "exec:ls ${{ .var.a }}").unwrap(), "exec:ls a");
@@ -282,7 +270,7 @@ mod tests {
     async fn the_first_report_includes_resource_usage() {
         let (monitor, mut reports) = fixture();
         tokio::select! {
-            never = monitor.run() => match never {},
+            never = monitor.run(no_commands()) => match never {},
             changed = reports.changed() => changed.unwrap(),
         }
         assert!(reports.borrow().usage.memory > 0);

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{disk::DiskScan, processes};
+use crate::processes;
 
 /// Where a container sees its own control group (version 2).
 const CGROUP: &str = "/sys/fs/cgroup";
@@ -88,17 +88,6 @@ fn cpu_time(ticks: u64) -> Duration {
     )
 }
 
-/// Returns the disk usage of a directory in bytes, with the directories that links directly below it lead to.
-pub fn disk_usage(directory: &Path) -> Option<u64> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let volumes = entries.map(|entry| entry.path()).filter(|path| path.is_symlink()).collect();
-    Some(
-        DiskScan { directories: vec![directory.to_owned()], volumes, has_system: false }
-            .run(None)
-            .bytes,
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,18 +114,5 @@ mod tests {
             fs::write(directory.path().join(file), text).unwrap();
         }
         assert_eq!(cgroup_usage(directory.path()), Some((Duration::from_secs(2), 4_000)));
-    }
-
-    #[test]
-    fn disk_usage_follows_only_top_level_links() {
-        let directory = tempfile::tempdir().unwrap();
-        let (home, volume) = (directory.path().join("home"), directory.path().join("volume"));
-        fs::create_dir_all(home.join("deep")).unwrap();
-        fs::create_dir(&volume).unwrap();
-        fs::write(volume.join("file"), vec![1; 1 << 20]).unwrap();
-        std::os::unix::fs::symlink(&volume, home.join("deep/link")).unwrap();
-        assert!(disk_usage(&home).unwrap() < 1 << 20);
-        std::os::unix::fs::symlink(&volume, home.join("volume")).unwrap();
-        assert!(disk_usage(&home).unwrap() >= 1 << 20);
     }
 }

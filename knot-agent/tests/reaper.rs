@@ -4,12 +4,13 @@
 
 use std::{
     io::Read as _,
+    os::unix::process::CommandExt as _,
     path::PathBuf,
     process::{Command, Stdio},
     time::Duration,
 };
 
-use knot_agent::children::{Children, in_own_group};
+use knot_agent::children::Children;
 use knot_protocol::agent::Exit;
 use tokio::time::{sleep, timeout};
 
@@ -33,7 +34,7 @@ async fn orphans_are_reaped_and_statuses_reach_their_owners() {
         // The orphan ends after its parent. Its process id is printed first.
         let script = format!("(read x; exit 99) </dev/null & echo $!; exit {status}");
         let mut command = shell(&script);
-        in_own_group(&mut command, Stdio::null()).stdout(Stdio::piped());
+        command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped());
         let (child, pipes) = children.spawn(&mut command).unwrap();
         started.push((status, child, pipes));
     }

@@ -205,21 +205,10 @@ pub struct UpAdmin {
 }
 
 /// Starts a cluster and waits until `stop` is cancelled. Then stops the servers that it started.
-pub async fn run(options: Options, stop: CancellationToken) -> Result<(), Error> {
-    run_with(options, ClusterOptions::default(), stop).await
-}
-
-/// Like [`run`], with options that apply if the directory has no cluster yet.
-pub async fn run_with(
-    options: Options,
-    cluster: ClusterOptions,
-    stop: CancellationToken,
-) -> Result<(), Error> {
-    run_with_repository(options, cluster, RepositoryOptions::default(), stop).await
-}
-
-/// Like [`run_with`]. If the options name a repository, the output ends with a link to its space.
-pub async fn run_with_repository(
+///
+/// `cluster` applies if the directory has no cluster yet. If the options name a repository, the
+/// output ends with a link to its space.
+pub async fn run(
     options: Options,
     cluster: ClusterOptions,
     wanted_repository: RepositoryOptions,
@@ -293,7 +282,7 @@ async fn bring_up(
         let config = servers::configure(dir, &name, n - 1, &mut ports)?;
         if state.servers.len() < n {
             if n == 1 {
-                state.password = node::init_all(&config, cluster).await?.password;
+                state.password = node::init(&config, cluster).await?.password;
             } else {
                 running.join(&config).await?;
             }

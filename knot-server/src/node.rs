@@ -68,11 +68,11 @@ pub use kit::check_passwords;
 pub(crate) use leftovers::stop_leftovers;
 pub use operator::{reset_admin, rotate_key};
 pub use recover::{RecoverError, Recovered, recover_alone};
+pub(crate) use setup::responding_engine;
 pub use setup::{
-    ClusterOptions, FirstServer, InitError, JoinError, NewCluster, init, init_as_told,
-    init_cluster, join_as_told, join_cluster, join_through,
+    ClusterOptions, FirstServer, InitError, JoinError, init, init_cluster, join_cluster,
+    join_through,
 };
-pub(crate) use setup::{init_all, responding_engine};
 
 /// The server could not be started, or cannot continue.
 #[derive(Debug, thiserror::Error)]

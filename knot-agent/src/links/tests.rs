@@ -9,6 +9,11 @@ struct Fixture {
     now: Instant,
 }
 
+/// Returns the number of servers that have welcomed the agent, except draining ones.
+fn linked_count(links: &Links) -> usize {
+    links.active().filter(|server| server.state != State::Dialling).count()
+}
+
 fn server(n: u8, zone: &str) -> ServerAddress {
     ServerAddress {
         id: Uuid::from_u128(u128::from(n)),
@@ -93,7 +98,7 @@ fn a_lost_link_is_replaced_at_once_by_another_server() {
             fixture.handle(Input::Linked(id(n), key(n)));
         }
     }
-    assert_eq!(fixture.links.linked_count(), 2);
+    assert_eq!(linked_count(&fixture.links), 2);
     fixture.now += Duration::from_secs(60);
     let actions = fixture.handle(Input::Lost(first));
     assert_eq!(dialled(&actions), [spare]);
@@ -204,7 +209,7 @@ fn a_draining_server_is_replaced_before_it_stops() {
     let n = u8::try_from(third[0].as_u128()).unwrap();
     assert_eq!(fixture.handle(Input::Linked(third[0], key(n))), [], "the draining link is kept");
     assert_eq!(fixture.handle(Input::Lost(linked[0])), [], "no link is missing once it has ended");
-    assert_eq!(fixture.links.linked_count(), DEFAULT_LINKS);
+    assert_eq!(linked_count(&fixture.links), DEFAULT_LINKS);
 }
 
 #[test]
@@ -229,5 +234,5 @@ fn a_template_can_set_the_number_of_links() {
         assert_eq!(fixture.handle(Input::Linked(*server_id, key(n))), []);
     }
     assert_eq!(fixture.handle(Input::LinkCount(1)), [], "working links are kept");
-    assert_eq!(fixture.links.linked_count(), 4);
+    assert_eq!(linked_count(&fixture.links), 4);
 }

@@ -81,11 +81,6 @@ impl Outbound {
         Self { variables, ..Self::default() }
     }
 
-    /// Returns whether this process has a proxy from its environment, which spaces do not get.
-    pub fn has_only_variables(&self) -> bool {
-        self.proxy.is_none() && (self.variables.https.is_some() || self.variables.http.is_some())
-    }
-
     /// Returns the proxy through which this process requests a URL, given in its canonical form.
     pub fn proxy_for(&self, url: &str) -> Option<&Proxy> {
         self.route(url).map(|(_, proxy)| proxy)

@@ -137,7 +137,7 @@ mod tests {
         };
         let drivers = toml::from_str("docker.enabled = false").unwrap();
         let config = Config { drivers, ..Config::load(&flags).unwrap() };
-        node::init(&config).await.unwrap();
+        node::init(&config, node::ClusterOptions::default()).await.unwrap();
         config
     }
 

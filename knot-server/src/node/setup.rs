@@ -117,13 +117,6 @@ pub struct ClusterOptions {
     pub no_keepers: bool,
 }
 
-/// A newly created cluster.
-#[derive(Debug)]
-pub struct NewCluster {
-    /// Password of the account `admin`.
-    pub password: String,
-}
-
 /// What the operator of a newly created cluster needs to know.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -166,25 +159,11 @@ impl<'a> Settings<'a> {
 
 /// Sets up a data directory as the first server of a new cluster, with an account `admin` and
 /// sample templates for the platforms that respond.
-pub async fn init(config: &Config) -> Result<NewCluster, InitError> {
-    init_all(config, ClusterOptions::default()).await
-}
-
-/// Like [`init`], with options for the cluster.
-pub(crate) async fn init_all(
-    config: &Config,
-    options: ClusterOptions,
-) -> Result<NewCluster, InitError> {
-    let first = init_with(Settings::All(config), options).await?;
-    Ok(NewCluster { password: first.password })
+pub async fn init(config: &Config, options: ClusterOptions) -> Result<FirstServer, InitError> {
+    init_with(Settings::All(config), options).await
 }
 
 /// Like [`init`], but stores only the settings that the operator has given.
-pub async fn init_as_told(config: &NewConfig) -> Result<FirstServer, InitError> {
-    init_cluster(config, ClusterOptions::default()).await
-}
-
-/// Like [`init_as_told`], with options for the cluster.
 pub async fn init_cluster(
     config: &NewConfig,
     options: ClusterOptions,
@@ -299,16 +278,8 @@ pub async fn join_cluster(
     join_with(Settings::All(config), &[host], token).await
 }
 
-/// Like [`join_cluster`], but stores only the settings that the operator has given.
-pub async fn join_as_told(
-    config: &NewConfig,
-    host: SocketAddr,
-    token: &JoinToken,
-) -> Result<(), JoinError> {
-    join_through(config, &[host], token).await
-}
-
-/// Like [`join_as_told`], but tries several addresses in turn.
+/// Like [`join_cluster`], but stores only the settings that the operator has given, and tries
+/// several addresses in turn.
 pub async fn join_through(
     config: &NewConfig,
     hosts: &[SocketAddr],

@@ -78,7 +78,7 @@ fn the_setting_overrides_the_variables_and_advice_names_the_one_in_use() {
         .map(|url| outbound.proxy_for(url).map(|proxy| proxy.address.port))
     };
     assert_eq!(ports(&outbound), [Some(1), Some(2), None, None, None]);
-    assert!(outbound.has_only_variables());
+    assert!(outbound.proxy.is_none(), "spaces get no proxy from the variables");
     let advice = outbound.advice_on_status("https://x.test/hunter2", 403).unwrap();
     assert!(
         advice.contains("http://a:1 of `https_proxy`") && !advice.contains("hunter2"),

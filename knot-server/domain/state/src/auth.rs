@@ -51,11 +51,11 @@ pub use session::{
     Client, SESSION_LIFETIME, end_session, end_session_as, mark, read_session, record_session,
     session_id, start_session,
 };
+pub(crate) use token::is_overdue;
 pub use token::{
     NewToken, TOKEN_PREFIX, TokenError, bearer, create_any_token, create_temporary_token,
     create_token, read_token,
 };
-pub(crate) use token::{is_overdue, read_claims};
 pub use totp::{Authenticator, recovery_code_hash, recovery_codes};
 
 /// How far the clocks of two servers may differ before one rejects the other's credentials as

@@ -55,7 +55,7 @@ const MAX_IMAGES: usize = 16;
 /// The cause of each difference from BuildKit.
 const CLASSIC: &str = "knot uses the classic builder";
 
-/// An image that must be built. Fetch its `images`, and then build the result of [`Dockerfile::for_bases`].
+/// An image that must be built. Fetch its `images`, and then build the result of [`Dockerfile::prepared`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Build {
     /// The path of the Dockerfile in the checkout.
@@ -172,25 +172,9 @@ pub(crate) struct Settings<'a> {
 
 impl Dockerfile {
     /// Rewrites the Dockerfile again, with the settings of [`Build::images`] in their order, and with
-    /// `defaults` for further arguments. Also returns the omissions that those settings cause.
+    /// `defaults` for further arguments. The `preparation` adds a proxy and further CAs.
     ///
     /// The result uses no other images. `is_for_space` says that it must have a shell, unlike a service.
-    pub fn for_bases(
-        &self,
-        bases: &[BaseImage],
-        defaults: BTreeMap<String, String>,
-        is_for_space: bool,
-    ) -> Result<(Build, Vec<Omission>), Error> {
-        let Prepared { build, omissions, attachments, .. } =
-            self.prepared(bases, defaults, is_for_space, &Preparation::default())?;
-        if let Some(Attachment { source, .. }) = attachments.first() {
-            let why = format!("{source} is outside the context: use `Dockerfile::prepared`");
-            return Err(Error::new(&build.source, &why));
-        }
-        Ok((build, omissions))
-    }
-
-    /// Like [`Dockerfile::for_bases`], but also for files from outside the context, a proxy and further CAs.
     pub fn prepared(
         &self,
         bases: &[BaseImage],

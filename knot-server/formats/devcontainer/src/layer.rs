@@ -214,8 +214,7 @@ impl Container {
 /// The content of a path in the checkout that a service mounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum BindSource {
+pub(crate) enum BindSource {
     /// Nothing, or a directory without files. It is meant for what the service writes.
     Empty,
     /// A directory with files.

@@ -45,7 +45,7 @@ pub use self::{
     features::{Features, Install, Installs, Resolver, Source, Wanted},
     image::{ImageConfig, ImageName},
     image_steps::ImageStep,
-    layer::{BindSource, Health, Restart, Stage},
+    layer::{Health, Restart, Stage},
     limits::Limits,
     networking::Networking,
     plan::{Ceiling, Hook, Plan, Service, VolumeMount},

@@ -8,8 +8,8 @@ use crate::{
     checkout::Place,
     dockerfile::{Build, Dockerfile, Dockerfiles},
     image::{ImageConfig, ImageName},
-    layer::{BindSource, Container, Layer, properties},
-    mount::{Binding, Content, Mount},
+    layer::{Container, Layer, properties},
+    mount::{Binding, Mount},
     node::Node,
     report::{Omission, Omissions},
     shell::Budget,
@@ -86,20 +86,6 @@ impl Project {
         &self.stored.omissions.0
     }
 
-    /// Returns the paths in the checkout that services mount, and may write to.
-    pub fn writable_sources(&self) -> BTreeSet<String> {
-        self.stored.services.iter().flat_map(writable_sources).cloned().collect()
-    }
-
-    /// Records what the checkout has at one of the [`Project::writable_sources`]. The plan does not depend on it.
-    pub fn note_source(&mut self, path: &str, content: BindSource) {
-        for service in &mut self.stored.services {
-            if writable_sources(service).any(|source| source == path) {
-                service.sources.insert(path.to_owned(), content);
-            }
-        }
-    }
-
     /// Returns the layers of an image's metadata.
     pub(crate) fn layers_of(&self, image: &ImageConfig, omissions: &mut Omissions) -> Vec<Layer> {
         let budget = Budget::default();
@@ -111,13 +97,6 @@ impl Project {
         let compose_directory = self.compose_directory.as_deref();
         Scope { compose_directory, ..Scope::early(&self.place, &self.folder, budget) }
     }
-}
-
-fn writable_sources(service: &Container) -> impl Iterator<Item = &String> {
-    service.layer.mounts.iter().filter_map(|mount| match &mount.content {
-        Content::Part(path) if !mount.read_only => Some(path),
-        _ => None,
-    })
 }
 
 impl Stored {

@@ -74,14 +74,6 @@ impl Recipe {
         recipe
     }
 
-    /// Returns the host names of a service, and the ports that its Compose file declares.
-    pub fn addresses_of(&self, service: &str) -> (Vec<String>, Vec<u16>) {
-        let found = self.project.services.iter().find(|one| one.name == service);
-        let addresses =
-            |one: &Container| (one.aliases.clone(), one.layer.ports.keys().copied().collect());
-        found.map(addresses).unwrap_or_default()
-    }
-
     /// Keeps the parts that fit, the most important ones first.
     fn shrink(&mut self) {
         const WHY: &str =

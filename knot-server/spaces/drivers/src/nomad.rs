@@ -103,19 +103,6 @@ impl Nomad {
     pub fn new(
         owner: Owner,
         settings: Settings,
-        agent: Archive,
-        desired_changes: Arc<dyn DesiredChanges>,
-    ) -> Result<Self, Error> {
-        Self::with_tls(owner, settings, &Tls::default(), agent, desired_changes)
-    }
-
-    /// Like [`Nomad::new`], for a Nomad with its own certificate authority or with mutual TLS.
-    ///
-    /// # Errors
-    /// TLS cannot be set up.
-    pub fn with_tls(
-        owner: Owner,
-        settings: Settings,
         tls: &Tls,
         agent: Archive,
         desired_changes: Arc<dyn DesiredChanges>,

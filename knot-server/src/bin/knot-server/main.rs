@@ -368,7 +368,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Dev { options, repository, cluster } => {
             let stop = serve::stop_on_signal()?.requested;
-            Ok(dev::run_with_repository(options, cluster, repository, stop).await?)
+            Ok(dev::run(options, cluster, repository, stop).await?)
         }
         Command::Init { server, cluster } => set_up::init(&server, cluster).await,
         Command::Token { host, flags } => set_up::token(&settings::load(&flags)?, host).await,

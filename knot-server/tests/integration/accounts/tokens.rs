@@ -90,7 +90,8 @@ async fn a_token_ends_when_it_expires_or_is_revoked_or_the_password_changes() {
 
     let short = json!({"name": "ci", "scopes": ["all"], "days": 1});
     let short = browser.post("/me/tokens", short).await.ok()["secret"].clone();
-    let token = read_token(&server.app.keys, &server.replica, short.as_str().unwrap()).unwrap();
+    let (token, _) =
+        read_token(&server.app.keys, &server.replica, short.as_str().unwrap()).unwrap();
     let is_valid = |token: &Credential, hours: u64| {
         let at = Timestamp::now().plus(Duration::from_secs(hours * 60 * 60));
         token.check(&server.replica, at).is_ok()

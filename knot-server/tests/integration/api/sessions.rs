@@ -128,7 +128,10 @@ async fn a_new_password_ends_sessions_and_api_tokens() {
     let (browser, root) = (server.sign_in_browser("root").await, server.root().await);
     let user = users::find(&server.replica, "root").unwrap();
     let author = server.author();
-    users::set_password(&server.replica, user.id(), "another horse", author).await.unwrap();
+    let hash = server.app.passwords.hash("another horse").await.unwrap();
+    users::reset(&server.replica, user.id(), users::Reset::with_password(hash), author)
+        .await
+        .unwrap();
     browser.get("/me").await.problem("unauthenticated");
     root.get("/me").await.problem("unauthenticated");
     let client = server.anonymous();

@@ -184,7 +184,10 @@ async fn names_that_differ_only_in_case_are_one_name() {
     // An earlier release has created a second account. Both keep working.
     let id = Id::from_uuid(uuid::Uuid::now_v7());
     users::create(&server.replica, id, "ANNA", [].into(), server.author()).await.unwrap();
-    users::set_password(&server.replica, id, "another password", server.author()).await.unwrap();
+    let hash = server.app.passwords.hash("another password").await.unwrap();
+    users::reset(&server.replica, id, users::Reset::with_password(hash), server.author())
+        .await
+        .unwrap();
     assert_eq!(sign_in("ANNA", "another password").await, "ANNA");
     assert_eq!(sign_in("anna", PASSWORD).await, "anna");
     root.patch("/users/ANNA", json!({"name": "ANNA"})).await.ok();

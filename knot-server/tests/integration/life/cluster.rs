@@ -179,7 +179,7 @@ impl Cluster {
             directory,
         };
         let first = &mut cluster.servers[0];
-        node::init(&first.config).await.unwrap();
+        node::init(&first.config, node::ClusterOptions::default()).await.unwrap();
         let identity = load_identity(&first.config.data).unwrap();
         cluster.belongings = has_docker.then(|| Belongings::of(identity.cluster));
         first.start().await;

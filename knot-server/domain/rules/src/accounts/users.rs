@@ -287,20 +287,6 @@ pub(crate) fn check_basis(user: &User, basis: Basis) -> Result<(), EditError> {
     Err(EditError::Refused(why.to_owned()))
 }
 
-/// Sets a user's password, and ends the sessions and tokens that began with the old one.
-///
-/// # Errors
-/// The password is invalid, the user does not exist, or it could not be written.
-pub async fn set_password(
-    replica: &Replica,
-    user: Id<User>,
-    password: &str,
-    author: Author,
-) -> Result<Committed<User>, Error> {
-    let password = hash(password).await?;
-    Ok(reset(replica, user, Reset::with_password(password), author).await?)
-}
-
 async fn hash(password: &str) -> Result<String, PasswordError> {
     Passwords::default().hash(password).await
 }

@@ -104,7 +104,7 @@ impl Caller {
     /// # Errors
     /// The token is not valid, or this server cannot tell.
     pub fn by_token(app: &App, token: &str) -> Result<Self, Rejection> {
-        let (credential, claims) = auth::read_claims(&app.keys, &app.replica, token)?;
+        let (credential, claims) = auth::read_token(&app.keys, &app.replica, token)?;
         // Nobody can list or revoke a token whose document is on no server. So it counts like one
         // of another cluster.
         if auth::is_overdue(&app.replica, credential, Timestamp::now()) && !app.is_cut_off() {

@@ -58,13 +58,17 @@ impl Cluster {
     }
 }
 
+fn token_of(keys: &Keys, replica: &Replica, text: &str) -> Result<Credential, Rejection> {
+    read_token(keys, replica, text).map(|(credential, _)| credential)
+}
+
 #[tokio::test]
 async fn a_signature_is_valid_for_one_purpose_only() {
     let (cluster, other) = (Cluster::new().await, Cluster::new().await);
     let user = cluster.user("anna").await;
     let token = cluster.token(&user).await;
-    assert_eq!(cluster.check(read_token(&cluster.keys, &cluster.replica, &token)), Ok(()));
-    let strangers = read_token(&other.keys, &other.replica, &token);
+    assert_eq!(cluster.check(token_of(&cluster.keys, &cluster.replica, &token)), Ok(()));
+    let strangers = token_of(&other.keys, &other.replica, &token);
     assert_eq!(strangers, Err(Rejection::UnknownKey));
     let cookie = token.strip_prefix(TOKEN_PREFIX).unwrap();
     assert_eq!(read_session(&cluster.keys, cookie), Err(Rejection::Invalid));
@@ -72,7 +76,7 @@ async fn a_signature_is_valid_for_one_purpose_only() {
     let session = start_session(&cluster.keys, &user, Factors::One, Timestamp::now()).unwrap();
     assert_eq!(cluster.check(read_session(&cluster.keys, &session)), Ok(()));
     let token = format!("{TOKEN_PREFIX}{session}");
-    assert_eq!(read_token(&cluster.keys, &cluster.replica, &token), Err(Rejection::Invalid));
+    assert_eq!(token_of(&cluster.keys, &cluster.replica, &token), Err(Rejection::Invalid));
 }
 
 #[tokio::test]
@@ -87,7 +91,7 @@ async fn credentials_say_whether_they_have_a_second_factor() {
         let session = read_session(keys, &session).unwrap();
         let new = NewToken { second_factor, ..NewToken::default() };
         let (token, _) = create_token(keys, replica, &user, new, *author).await.unwrap();
-        let token = read_token(keys, replica, &token).unwrap();
+        let token = token_of(keys, replica, &token).unwrap();
         for credential in [session, token] {
             assert_eq!(credential.has_second_factor(&user), second_factor, "{credential:?}");
         }
@@ -119,7 +123,7 @@ async fn a_reset_ends_sessions_and_tokens_and_disabling_ends_all_access() {
     let tokens = [cluster.token(&anna).await, cluster.token(&bert).await];
     let check = || {
         let session = |text: &String| cluster.check(read_session(keys, text));
-        let token = |text: &String| cluster.check(read_token(keys, replica, text));
+        let token = |text: &String| cluster.check(token_of(keys, replica, text));
         [session(&sessions[0]), token(&tokens[0]), session(&sessions[1]), token(&tokens[1])]
     };
     assert_eq!(check(), [Ok(()); 4]);
@@ -174,11 +178,11 @@ async fn sessions_survive_a_retired_key_only_if_a_member_recorded_them() {
     keys.sessions().retire_all(*author).await.unwrap();
     assert_eq!(cluster.check(read_session(keys, &recorded)), Ok(()));
     assert_eq!(cluster.check(read_session(keys, &forged)), Err(Rejection::Invalid));
-    assert_eq!(cluster.check(read_token(keys, replica, &token)), Ok(()));
+    assert_eq!(cluster.check(token_of(keys, replica, &token)), Ok(()));
 
     assert_eq!(keys.sessions().delete_all(*author).await.unwrap(), 2);
     assert_eq!(cluster.check(read_session(keys, &recorded)), Err(Rejection::Invalid));
-    assert_eq!(cluster.check(read_token(keys, replica, &token)), Ok(()), "its hash is known");
+    assert_eq!(cluster.check(token_of(keys, replica, &token)), Ok(()), "its hash is known");
     let fresh = start_session(keys, &user, Factors::One, now).unwrap();
     assert_eq!(cluster.check(read_session(keys, &fresh)), Ok(()));
 }

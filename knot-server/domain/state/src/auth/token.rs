@@ -159,26 +159,13 @@ fn sign(
     Ok((id, text))
 }
 
-/// Returns the credential of an API token. Its document decides whether the token is valid; until
-/// that has arrived, its signature does, if the token may use its owner's spaces.
+/// Returns the credential of an API token, and its claims if it has any. Its document decides whether
+/// the token is valid. Until that has arrived, its signature does: with claims for all scopes, and
+/// without them if the token may use its owner's spaces.
 ///
 /// # Errors
 /// The token is not valid, or this server does not have the key that signed it yet.
-pub fn read_token(keys: &Keys, replica: &Replica, text: &str) -> Result<Credential, Rejection> {
-    let (credential, claims) = read_claims(keys, replica, text)?;
-    let has_own_spaces =
-        |claims: Claims| Permissions::of_scopes(&claims.scopes()).contains(Permission::OwnSpaces);
-    if let Credential::Token { token, .. } = credential
-        && !claims.is_none_or(has_own_spaces)
-    {
-        drop(known(replica, token)?);
-    }
-    Ok(credential)
-}
-
-/// Like [`read_token`], but also returns the token's claims, if it has any. With them, its signature
-/// decides for all scopes until its document has arrived.
-pub(crate) fn read_claims(
+pub fn read_token(
     keys: &Keys,
     replica: &Replica,
     text: &str,

@@ -12,7 +12,7 @@ use std::{
     thread,
 };
 
-use knot_devcontainer::{BaseImage, Build, ImageConfig};
+use knot_devcontainer::{BaseImage, Build, ImageConfig, Preparation, Prepared};
 use serde_json::{Value, json};
 
 use crate::fixture::Repository;
@@ -106,13 +106,16 @@ fn compare(root: &Path, name: &str, text: &str) -> Result<(), String> {
     let read = repository.build();
     let bases: Vec<_> = read.images.iter().map(|image| base(&image.full)).collect();
     let is_for_space = name == "directories";
-    let (rewritten, _) = repository
+    let Prepared { build: rewritten, attachments, .. } = repository
         .project()
         .unwrap()
         .dockerfile(None)
         .unwrap()
-        .for_bases(&bases, BTreeMap::new(), is_for_space)
+        .prepared(&bases, BTreeMap::new(), is_for_space, &Preparation::default())
         .map_err(|it| it.to_string())?;
+    if !attachments.is_empty() {
+        return Err("it needs files from outside the context".to_owned());
+    }
 
     // BuildKit would fetch the image that this line names.
     let mut original = read;

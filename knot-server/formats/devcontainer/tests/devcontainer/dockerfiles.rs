@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use knot_devcontainer::{Base, BaseImage, Build, Dockerfile, ImageConfig, Preparation};
+use knot_devcontainer::{Base, BaseImage, Build, Dockerfile, ImageConfig, Preparation, Prepared};
 use proptest::{collection::vec, prelude::*, sample::select};
 
 use crate::{
@@ -120,11 +120,14 @@ fn for_base(lines: &str, value: &str) -> Result<(Build, Vec<String>), String> {
     let config = ImageConfig { environment: vec![format!("A={value}")], ..ImageConfig::default() };
     let base = BaseImage::new(config, vec!["/data".into()]);
     let project = repository("", &format!("FROM debian\n{lines}")).project().unwrap();
-    let (build, omissions) = project
+    let Prepared { build, omissions, attachments, .. } = project
         .dockerfile(None)
         .unwrap()
-        .for_bases(&[base], BTreeMap::new(), true)
+        .prepared(&[base], BTreeMap::new(), true, &Preparation::default())
         .map_err(|it| it.to_string())?;
+    if let Some(attachment) = attachments.first() {
+        return Err(format!("{} is outside the context", attachment.source));
+    }
     Ok((build, omissions.into_iter().map(|omission| omission.what).collect()))
 }
 

@@ -152,18 +152,6 @@ pub fn sources<'a>(snapshot: &Snapshot, all: &'a [Snapshot]) -> Vec<&'a Snapshot
     sources
 }
 
-/// Like [`effect`], with a command that restores undamaged files. It has a placeholder for the name of the space.
-pub fn describe(snapshot: &Snapshot, all: &[Snapshot]) -> String {
-    let mut text = effect(snapshot, all);
-    text.extend(last_steady(snapshot, all).map(|one| {
-        let id = &one.reference.id;
-        format!(
-            "; for undamaged files, run `knot backup restore SPACE --backup {id:.8} --new NAME`"
-        )
-    }));
-    text
-}
-
 /// Tells users what a restore of an incomplete snapshot gives them. It names no file.
 pub fn effect(snapshot: &Snapshot, all: &[Snapshot]) -> String {
     let extent = Extent::of(snapshot);

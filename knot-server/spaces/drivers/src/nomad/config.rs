@@ -144,7 +144,7 @@ impl Section {
             action: "pack the agent",
             cause: "not enough memory".to_owned(),
         })?;
-        let nomad = Nomad::with_tls(owner, settings, &tls, archive, desired)?.with_csi(csi);
+        let nomad = Nomad::new(owner, settings, &tls, archive, desired)?.with_csi(csi);
         Ok(Some(nomad.with_other_agents(Archive::others().to_vec())))
     }
 }

@@ -57,13 +57,8 @@ pub enum Action {
     Start(String, Option<ScheduleCursor>),
 }
 
-/// Decides what to do now.
-pub fn decide(inputs: &Inputs<'_>) -> Action {
-    decide_with(inputs, true)
-}
-
-/// Like [`decide`]. The maximum uptime ends a space only if its age `is_certain`.
-pub(crate) fn decide_with(inputs: &Inputs<'_>, is_certain: bool) -> Action {
+/// Decides what to do now. The maximum uptime ends a space only if its age `is_certain`.
+pub fn decide(inputs: &Inputs<'_>, is_certain: bool) -> Action {
     let Inputs { space, status, template, now, .. } = *inputs;
     if inputs.ownerless && space.desired == DesiredState::Running {
         let reason = "stopped because its owner was deleted: give it to another user";

@@ -54,7 +54,7 @@ impl Agent {
             Endpoint::new_with_abstract_socket(tls::endpoint(), None, socket, runtime).unwrap();
         // Files have the real time, which hardly passes. So each change would be too recent for a stamp.
         let later = || Timestamp::now().plus(Duration::from_secs(1));
-        let trees = Trees::new(volumes, launch.helper).with_clock(later);
+        let trees = Trees::new(volumes, launch.helper, later);
         let activity = Activity::new(Instant::now());
         let task = tokio::spawn(run(endpoint.clone(), launch, trees, activity.clone()));
         Self { address, activity, endpoint, task: AbortOnDropHandle::new(task) }

@@ -487,7 +487,7 @@ impl NomadAccess {
         change(&mut settings);
         let [ca, cert, key] = nomad::TLS_FILES.map(|file| self.directory.join(file));
         let tls = NomadTls::load(Some(&ca), Some((&cert, &key)), None).unwrap();
-        Nomad::with_tls(owner, settings, &tls, agent, Arc::clone(documents) as _)
+        Nomad::new(owner, settings, &tls, agent, Arc::clone(documents) as _)
             .unwrap()
             .with_csi(nomad::csi(nomad::CSI_KEY))
     }

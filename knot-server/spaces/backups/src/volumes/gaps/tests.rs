@@ -100,7 +100,7 @@ fn the_newest_snapshot_yields_only_to_a_recent_one_whose_files_stood_still() {
     assert_eq!(best(&kept), Some(&kept[0]));
     all[0].time.0 += MAX_SETBACK + 1;
     assert_eq!((best(&all), passed_over(&all[1], &all)), (Some(&all[0]), None));
-    let effect = describe(&all[0], &all);
+    let effect = effect(&all[0], &all);
     assert!(
         effect.contains("may be damaged, and the last complete backup is complete"),
         "{effect}"
@@ -112,8 +112,7 @@ fn the_warning_about_changing_files_names_a_backup_without_them() {
     let mut all = ["newest", "busy", "steady"].map(|id| snapshot(id, &["unreadable"]));
     assert_eq!(last_steady(&all[0], &all), None);
     all[..2].iter_mut().for_each(|one| one.gaps.as_mut().unwrap().changing_files = true);
-    let effect = describe(&all[0], &all);
-    assert!(effect.contains("`knot backup restore SPACE --backup steady --new NAME`"), "{effect}");
+    assert_eq!(last_steady(&all[0], &all), Some(&all[2]));
 }
 
 #[test]

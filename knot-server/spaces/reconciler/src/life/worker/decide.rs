@@ -257,7 +257,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     /// The home starts or stops nothing by itself if its database was restored, the space is about
     /// to move, or another partition manages it.
     fn automatic_action(&self) -> policy::Action {
-        let decide = |inputs| policy::decide_with(&inputs, self.is_past_uptime);
+        let decide = |inputs| policy::decide(&inputs, self.is_past_uptime);
         self.policy_inputs().map_or(policy::Action::Wait(None), decide)
     }
 

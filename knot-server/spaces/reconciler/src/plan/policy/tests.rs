@@ -32,15 +32,18 @@ impl Home {
     fn at(&mut self, hour: i64) -> Option<i64> {
         let now = Timestamp(MONDAY + hour * HOUR);
         for _ in 0..5 {
-            let action = decide(&Inputs {
-                space: &self.space,
-                status: &self.status,
-                template: Some(&self.template),
-                zone: "UTC",
-                ownerless: false,
-                report: self.report.as_ref(),
-                now,
-            });
+            let action = decide(
+                &Inputs {
+                    space: &self.space,
+                    status: &self.status,
+                    template: Some(&self.template),
+                    zone: "UTC",
+                    ownerless: false,
+                    report: self.report.as_ref(),
+                    now,
+                },
+                true,
+            );
             match action {
                 Action::Wait(next) => return next.map(|next| (next.0 - MONDAY) / HOUR),
                 Action::Mark(mark) => self.status.schedule = mark,
@@ -169,7 +172,10 @@ fn a_space_stops_when_its_owner_is_deleted() {
     let (mut space, status) = (Space::default(), SpaceStatus::default());
     let decide = |space: &Space| {
         let (template, report, now) = (None, None, Timestamp(MONDAY));
-        decide(&Inputs { space, status: &status, template, zone: "", ownerless: true, report, now })
+        decide(
+            &Inputs { space, status: &status, template, zone: "", ownerless: true, report, now },
+            true,
+        )
     };
     space.desired = DesiredState::Running;
     assert!(matches!(decide(&space), Action::Stop(reason, None) if reason.contains("owner")));
@@ -195,8 +201,8 @@ fn the_maximum_uptime_waits_until_the_age_is_certain() {
     let (template, now) = (Some(template), Timestamp(MONDAY + 2 * HOUR));
     let inputs =
         Inputs { space, status, template, zone: "UTC", ownerless: false, report: None, now };
-    assert_eq!(decide_with(&inputs, false), Action::Wait(Some(now.plus(RECHECK_INTERVAL))));
-    assert!(matches!(decide_with(&inputs, true), Action::Stop(..)));
+    assert_eq!(decide(&inputs, false), Action::Wait(Some(now.plus(RECHECK_INTERVAL))));
+    assert!(matches!(decide(&inputs, true), Action::Stop(..)));
 }
 
 #[test]
