@@ -48,7 +48,7 @@ use crate::{
         worker::{Worker, has_files},
     },
     migrations,
-    setup::{self, editor_copies},
+    setup::editor_copies,
 };
 
 /// Maximum number of spaces that are provisioned at the same time.
@@ -113,7 +113,6 @@ impl Service {
             context.journals.clone().maintain(context.stop.clone()).boxed(),
             survey::run(Arc::clone(&context)).boxed(),
             volumes::reconcile(Arc::clone(&context), data.to_owned()).boxed(),
-            setup::find_old_services(Arc::clone(&context)).boxed(),
             measure(Arc::clone(&context)).boxed(),
             crate::context::own_images::sweep(Arc::clone(&context)).boxed(),
             images::publish_needs(Arc::clone(&context)).boxed(),

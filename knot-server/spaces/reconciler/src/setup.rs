@@ -29,7 +29,6 @@ mod install;
 mod layout;
 mod limits;
 mod notices;
-mod old_services;
 mod renewal;
 mod reporter;
 mod resume;
@@ -74,7 +73,6 @@ use self::{
 pub(crate) use self::{
     inputs::Revision,
     layout::Layout,
-    old_services::find_old_services,
     saving::save,
     service_reports::{ServiceNews, report_services, with_news},
     starter::Restarter,

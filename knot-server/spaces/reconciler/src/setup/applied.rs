@@ -72,7 +72,8 @@ impl Setup<'_> {
             || Failure("the applied configuration is damaged, or its key is missing".to_owned());
         let sealed: Sealed = text.parse().map_err(|_| damaged())?;
         let json = self.context.net.keyring().open(location(), &sealed).map_err(|_| damaged())?;
-        Ok(Some(serde_json::from_slice(json.expose())?))
+        let Applied { saved, sources } = serde_json::from_slice(json.expose())?;
+        Ok(Some(Applied { saved: saved.map(Saved::loaded), sources }))
     }
 
     pub(super) async fn write_applied(

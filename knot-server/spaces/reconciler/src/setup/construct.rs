@@ -10,7 +10,7 @@ use std::{
 
 use knot_core::{
     agent::workspace::digest,
-    model::{EngineAccess, PullPolicy, Repository, SetupProblemKind, Template},
+    model::{EngineAccess, Omission, PullPolicy, Repository, SetupProblemKind, Template},
 };
 use knot_devcontainer::{Config, Files, ImageConfig, Project, Reading, Recipe};
 use knot_engine::{ImageDetails, Images, InstanceSpec, Progress};
@@ -29,10 +29,9 @@ use super::{
     applied::{Applied, Sources},
     builder::Builder,
     notices::Notices,
-    old_services,
     saved::Saved,
 };
-use crate::{context::own_images, files::volumes};
+use crate::{context::own_images, files::volumes, migrations};
 
 /// Maximum number of files that one configuration may need.
 const MAX_FILES: usize = 64;
@@ -57,6 +56,11 @@ impl<'a> Again<'a> {
         self.has_changed.load(Ordering::Relaxed)
     }
 
+    /// Returns whether the recipe has pulled the image of a service despite its `pull_policy`.
+    pub(super) fn has_pulled(&self, service: &str) -> bool {
+        migrations::services::ignores_pull_policy(&self.saved.old_services, service)
+    }
+
     fn refuse(&self, what: &str) -> Failure {
         self.has_changed.store(true, Ordering::Relaxed);
         Failure(format!("{what} has changed since the last build"))
@@ -70,8 +74,6 @@ pub(super) struct Construction<'a> {
     /// The builder with the checkout.
     pub(super) builder: &'a Builder,
     pub(super) repository: &'a Repository,
-    /// The containers that the space has had since release 0.2.0 or earlier.
-    pub(super) old_services: BTreeSet<String>,
     /// The elements of the host policy that were granted so far.
     access: Mutex<BTreeSet<String>>,
     /// The applied recipe, if the space has one.
@@ -92,9 +94,6 @@ impl Setup<'_> {
         again: Option<&Again<'_>>,
         watched: &mut Watched,
     ) -> Result<(Origin, Applied), Failure> {
-        let label = Saved::find_any(images, self.space).await.map(|(saved, _)| saved);
-        let old_services =
-            old_services::of(&self.context.replica, self.space, previous.or(label.as_deref()));
         let inputs = again.and_then(|again| again.sources.inputs.clone()).unwrap_or_default();
         let step = self.reporter.begin("clone").await;
         let builder = match self.start_with_checkout(images, &step.progress).await {
@@ -106,7 +105,6 @@ impl Setup<'_> {
             images,
             builder: &builder,
             repository,
-            old_services,
             access: Mutex::default(),
             previous,
             again,
@@ -213,8 +211,10 @@ impl Construction<'_> {
         for (name, image) in &services {
             images.keep(image, &own_images::of_service(setup.space.id(), name)).await?;
         }
+        let recipe = Recipe::new(&project, &config, &features);
+        notices.own.extend(self.changes_to_old_services(&recipe).await);
         let mut saved = Saved {
-            recipe: Recipe::new(&project, &config, &features),
+            recipe,
             config: path,
             watched: watched.clone(),
             generation: setup.plain.launch.generation,
@@ -223,7 +223,10 @@ impl Construction<'_> {
             home: None,
             omissions: notices.own.clone(),
             initializes,
-            old_services: self.old_services.clone(),
+            old_services: self
+                .again
+                .map(|again| again.saved.old_services.clone())
+                .unwrap_or_default(),
             access: std::mem::take(&mut self.access.lock()),
             build: Some(Uuid::new_v4()),
             base: Some(image.clone()),
@@ -233,6 +236,21 @@ impl Construction<'_> {
         Box::pin(setup.settle_binds(images, self.builder, &mut saved)).await?;
         notices.discard();
         Ok(Origin::Repository { saved: Box::new(saved), image, is_new: true })
+    }
+
+    /// Tells users what a new recipe changes for the old services of the previous one.
+    async fn changes_to_old_services(&self, recipe: &Recipe) -> Vec<Omission> {
+        let mut old = match (self.again, self.previous) {
+            (Some(_), _) => return Vec::new(),
+            (None, Some(previous)) => previous.old_services.clone(),
+            (None, None) => {
+                let label = Saved::find_any(self.images, self.setup.space).await;
+                label.map(|(saved, _)| saved.old_services).unwrap_or_default()
+            }
+        };
+        let of_template = self.setup.template.declared_services();
+        old.retain(|name| !of_template.contains_key(name));
+        migrations::services::changes(recipe, &old)
     }
 
     /// Reads the files that a configuration names.

@@ -160,12 +160,7 @@ impl Construction<'_> {
             progress.line(format!("using the engine's {full}, without a pull"));
             return Ok(image);
         }
-        // Release 0.2.0 has ignored the policy.
-        let is_old = match step.service.as_str() {
-            "" => !self.old_services.is_empty(),
-            service => self.old_services.contains(service),
-        };
-        if !may_pull && !is_old {
+        if !may_pull && !self.again.is_some_and(|again| again.has_pulled(&step.service)) {
             // The message does not reveal whether the engine has another user's image.
             return Err(Failure(format!(
                 "cannot use {full}: the service has `pull_policy: never`, and no service builds this \

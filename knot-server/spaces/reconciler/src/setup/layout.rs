@@ -22,7 +22,7 @@ use super::{
     addresses::{NOWHERE, PENDING},
     image_volumes,
     inputs::{Inputs, Revision},
-    limits, old_services,
+    limits,
     saved::Saved,
     services::{self, Wanted},
     starter::{Dependencies, Startup},
@@ -86,7 +86,6 @@ impl Setup<'_> {
             }
             Origin::Repository { saved, image, is_new } => {
                 self.add_repository(&mut draft, saved, image, *is_new)?;
-                old_services::publish(self.context, self.space, Some(&**saved)).await?;
                 false
             }
         };
@@ -182,7 +181,8 @@ impl Setup<'_> {
         let (mut services, awaited): (Vec<_>, Vec<_>) =
             services.into_iter().map(|service| (service.spec, service.dependencies)).unzip();
         if let Origin::Repository { saved, .. } = origin {
-            let (mut old, of_template) = (saved.old_services(), self.template.declared_services());
+            let (mut old, of_template) =
+                (saved.old_services.clone(), self.template.declared_services());
             old.retain(|name| !of_template.contains_key(name));
             self.reporter.omit(spare(&spec, &mut services, &old));
         }

@@ -46,7 +46,7 @@ pub(crate) struct Saved {
     /// Whether `initializeCommand` has succeeded. It then runs at each start.
     #[serde(default)]
     pub(super) initializes: bool,
-    /// The containers that the space has had since release 0.2.0 or earlier. Read them with [`Saved::old_services`].
+    /// The containers that keep the [results of release 0.2.0](crate::migrations::services) until the next rebuild.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) old_services: BTreeSet<String>,
     /// Tells builds apart, also those of a copy and its original. Releases up to 0.3 write none.
@@ -72,13 +72,16 @@ impl Saved {
         space: &Doc<Space>,
     ) -> Result<Option<(Box<Self>, String)>, Failure> {
         let image = images.inspect(&images.own_name(&own_images::of_space(space.id()))).await?;
-        Ok(image
-            .and_then(|image| Some((serde_json::from_str(&image.description?).ok()?, image.id))))
+        Ok(image.and_then(|image| {
+            let saved: Box<Self> = serde_json::from_str(&image.description?).ok()?;
+            Some((saved.loaded(), image.id))
+        }))
     }
 
-    /// Returns the names of the containers that the space has had since release 0.2.0 or earlier.
-    pub(super) fn old_services(&self) -> BTreeSet<String> {
-        &self.old_services | &self.recipe.earlier_containers()
+    /// Gives a description that was just decoded today's form. Release 0.2.0 has named no old services.
+    pub(super) fn loaded(mut self: Box<Self>) -> Box<Self> {
+        self.old_services.extend(self.recipe.earlier_containers());
+        self
     }
 
     /// Returns the networking of a service, or of the space's own container.
@@ -107,5 +110,29 @@ impl Saved {
                 MAX_LEN >> 10
             ))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_services_of_a_stored_recipe_stay_old() {
+        let load = |network: Option<&str>, old: &[&str]| {
+            let services = [json!({"name": "db", "network": network})];
+            let label = json!({
+                "recipe": {"project": {"services": services}}, "old_services": old,
+                "config": "", "watched": {}, "omissions": [],
+                "generation": Generation::default(), "volumes_reset_at": Placement::default(),
+            });
+            let saved = serde_json::from_str::<Box<Saved>>(&label.to_string()).unwrap().loaded();
+            (saved.old_services.contains("db"), saved.networking_of(Some("db")).group)
+        };
+        assert_eq!(load(None, &[]), (true, None), "built by 0.2.0");
+        assert_eq!(load(Some("db"), &["db"]), (true, None), "rebuilt by 0.4.0");
+        assert_eq!(load(Some("db"), &[]), (false, Some("db".to_owned())));
     }
 }

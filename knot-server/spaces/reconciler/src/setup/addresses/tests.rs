@@ -225,9 +225,9 @@ fn loopback_in_extra_hosts_does_not_lead_a_service_to_the_space() {
 }
 
 #[test]
-fn a_rebuild_keeps_old_services_on_localhost_and_gives_new_ones_their_own_addresses() {
+fn a_stored_recipe_keeps_only_its_old_services_on_localhost() {
     let old = BTreeSet::from(["db", "store", "moved"].map(str::to_owned));
-    let rebuilt = |mut one: Member| {
+    let stored = |mut one: Member| {
         one.networking = as_released(one.networking, Some("app"), &old);
         one
     };
@@ -239,8 +239,8 @@ fn a_rebuild_keeps_old_services_on_localhost_and_gives_new_ones_their_own_addres
         member("pool", Some("db"), 2),
         member("moved", Some("cache"), 3),
     ]
-    .map(rebuilt);
-    let all = Addresses::of(&rebuilt(alone("app", 4)).networking, &services, true);
+    .map(stored);
+    let all = Addresses::of(&stored(alone("app", 4)).networking, &services, true);
     assert_eq!(
         services.map(|one| all.is_apart(&one.name)),
         [false, false, true, false, false, true]
