@@ -88,6 +88,7 @@ pub mod interchange;
 pub mod lines;
 pub mod live;
 pub mod membership;
+mod migrations;
 #[cfg_attr(doc, cfg_attr(not(knot_model), doc(hidden)))]
 pub mod model;
 pub mod names;

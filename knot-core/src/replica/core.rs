@@ -65,6 +65,7 @@ use crate::{
     clock::Timestamp,
     doc::LayerPolicy,
     id::{DocId, Kind, ServerId},
+    migrations,
     record::Tombstone,
     schema::{Schema, Writer},
     store::{DeletedDocument, Error as StoreError, Store, StoredDocument, Transaction},
@@ -509,9 +510,7 @@ fn current_entry(schema: &Schema, stored: StoredDocument) -> Option<Entry> {
     let kind = stored.doc.kind;
     let view =
         stored.view.filter(|view| stored.schema == schema.version(kind) && view.unapplied == 0);
-    // In the views of 0.2.0, a seed can have beaten an edit.
-    let view = view.filter(|view| !view.has_seed_in_conflict());
-    Some(Entry::new(kind, schema, stored.heads, view?).packed())
+    Some(Entry::new(kind, schema, stored.heads, migrations::stored_view(view?)?).packed())
 }
 
 /// The target size of a message with updates, in bytes.

@@ -47,11 +47,6 @@ pub struct ConflictingValue {
 }
 
 impl View {
-    /// Returns whether one of the conflicting values comes from a seed.
-    pub(crate) fn has_seed_in_conflict(&self) -> bool {
-        self.conflicts.values().flatten().any(|one| is_seed((one.author, one.time)))
-    }
-
     /// Adds a key to the view. `values` are all its concurrent values; the last one wins in a
     /// register. Seeds count as earlier than every edit, unless the largest value wins.
     pub(crate) fn put<I>(

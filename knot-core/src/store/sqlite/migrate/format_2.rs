@@ -1,10 +1,7 @@
 //! The step from format 2, which release `0fe145f` wrote, to format 4.
 //!
-//! Servers migrate on their own, and may hold different changes when they do. They converge because
-//! each turns a change or a record into the same bytes. So the results of this module must never change.
+//! It copies the rows, and [`crate::migrations::format_2`] translates their content.
 
-mod documents;
-mod records;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -14,7 +11,6 @@ use std::{mem, path::Path};
 use rusqlite::{Connection, params};
 use uuid::Uuid;
 
-use self::documents::Translator;
 use super::{
     super::{FORMAT, SqliteStore, write::Failure},
     SUCCESSORS,
@@ -22,8 +18,11 @@ use super::{
 use crate::{
     clock::Timestamp,
     doc::{Document, LayerPolicy, history::rewrite::Rewrite, validate::ValidChange},
-    id::{ChangeHash, DocId, Kind, ServerId},
-    model,
+    id::{ChangeHash, DocId, ServerId},
+    migrations::format_2::{
+        documents::{self, Translator},
+        foreign_kinds, records,
+    },
     record::Tombstone,
     schema::Schema,
     store::{Store as _, StoredDocument, Transaction},
@@ -74,13 +73,6 @@ pub(super) fn migrate(old: &Connection, path: &Path, schema: &Schema) -> Result<
         writer.batch.records.push(if is_foreign { record } else { records::translate(record) });
     }
     writer.finish(tables::run(old)?)
-}
-
-/// Returns the kinds that a program declares itself. They may have the name of one of knot's kinds.
-fn foreign_kinds(schema: &Schema) -> Vec<Kind> {
-    let knots: Vec<_> = model::schema().declarations().collect();
-    let own = schema.declarations().filter(|declaration| !knots.contains(declaration));
-    own.map(|(kind, ..)| kind).collect()
 }
 
 /// Writes the new database.

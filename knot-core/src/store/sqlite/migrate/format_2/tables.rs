@@ -9,13 +9,12 @@ use crate::{
     clock::Timestamp,
     doc::{Stored, StoredChange, history::History},
     id::{Author, DocId},
+    migrations::format_2::Documents,
     record::{Record, Tombstone},
     store::sqlite::{checksum, doc_id, read::bodies},
 };
 
 /// All documents with changes. Deleted ones have the time when the server learned of the deletion.
-pub(super) type Documents = BTreeMap<DocId, Option<Timestamp>>;
-
 #[derive(Deserialize)]
 struct Grave {
     doc: DocId,

@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     doc::validate,
     id::{Author, Id},
-    model::{Group, HostPolicy, PortAccess, Space, Template, User},
+    model::{self, Group, HostPolicy, PortAccess, Space, Template, User},
     replica::Service,
     schema::{Entity, Scalar},
 };

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::{KeyFingerprint, clock::Timestamp, generation::Generation, record::Record, wire};
 
 /// Returns the record in format 4. A value that is not one of knot's stays as it is.
-pub(super) fn translate(record: Record) -> Record {
+pub(crate) fn translate(record: Record) -> Record {
     let translated = record.value.as_ref().and_then(|value| match record.subject.kind.as_str() {
         "server" => convert::<ServerStatus>(value, |_| ()),
         "space" => convert(value, SpaceStatus::adjust),

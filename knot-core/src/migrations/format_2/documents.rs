@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::tables::Documents;
+use super::Documents;
 use crate::{
     doc::{
         history::{
@@ -24,12 +24,12 @@ use crate::{
 const NO_RESETS: &str = "0-000000000000000000000000";
 
 /// Returns whether documents of this kind get changes from others, and so must be translated last.
-pub(super) fn receives_changes(kind: Kind) -> bool {
+pub(crate) fn receives_changes(kind: Kind) -> bool {
     kind.as_str() == "group"
 }
 
 /// Translates the documents of one database.
-pub(super) struct Translator<'a> {
+pub(crate) struct Translator<'a> {
     documents: &'a Documents,
     tombstones: &'a BTreeMap<DocId, Tombstone>,
     /// Changes that have no counterpart in their own document.
@@ -37,7 +37,7 @@ pub(super) struct Translator<'a> {
 }
 
 impl<'a> Translator<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         documents: &'a Documents,
         tombstones: &'a BTreeMap<DocId, Tombstone>,
     ) -> Self {
@@ -45,7 +45,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Returns the translated changes of a document with their old hashes, and derives others.
-    pub(super) fn translate(
+    pub(crate) fn translate(
         &mut self,
         doc: DocId,
         history: &History,
@@ -76,12 +76,12 @@ impl<'a> Translator<'a> {
     }
 
     /// Removes and returns the changes that were derived for a document.
-    pub(super) fn take_derived(&mut self, doc: DocId) -> Vec<ValidChange> {
+    pub(crate) fn take_derived(&mut self, doc: DocId) -> Vec<ValidChange> {
         self.derived.remove(&doc).unwrap_or_default()
     }
 
     /// Returns the derived changes of documents that format 2 did not have.
-    pub(super) fn into_derived(self) -> BTreeMap<DocId, Vec<ValidChange>> {
+    pub(crate) fn into_derived(self) -> BTreeMap<DocId, Vec<ValidChange>> {
         self.derived
     }
 
