@@ -31,7 +31,7 @@ use knot_server_operations::{
 use knot_server_state::{
     access::Caller,
     app::App,
-    problem::{Code, NotWritable, Problem},
+    problem::{Code, Problem},
 };
 use parking_lot::Mutex;
 use tokio::{task::spawn_blocking, time::sleep};
@@ -116,7 +116,7 @@ pub(super) async fn admit(
     let handled = pin!(next.run(request));
     match node.health.unless_stalled(patience, handled).await {
         Some(response) => response,
-        None if is_read => NotWritable(UNREAD.to_owned()).into_response(),
+        None if is_read => Problem::new(Code::NotWritable, UNREAD).into_response(),
         None => Problem::stalled().into_response(),
     }
 }
@@ -148,10 +148,10 @@ fn refusal(fault: Fault, need: Need) -> Response {
         (Fault::DiskFull, Need::Change) => "delete spaces or volumes to make room",
         _ => "ask an operator to run `knot-server doctor`",
     };
-    NotWritable(format!(
+    let detail = format!(
         "nothing was changed, because this server {fault}: use another server, or {remedy}"
-    ))
-    .into_response()
+    );
+    Problem::new(Code::NotWritable, detail).into_response()
 }
 
 /// Keeps the reserve complete while the disk has room. On a full disk, uses it for the changes of

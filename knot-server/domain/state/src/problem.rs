@@ -21,8 +21,7 @@ macro_rules! codes {
         pub enum Code { $( $(#[doc = $doc])+ $code ),+ }
 
         impl Code {
-            /// All codes.
-            pub const ALL: &[Self] = &[$( Self::$code ),+];
+            const ALL: &[Self] = &[$( Self::$code ),+];
 
             /// Returns the stable name that programs use.
             pub const fn as_str(self) -> &'static str {
@@ -39,8 +38,10 @@ macro_rules! codes {
                 match self { $( Self::$code => $title ),+ }
             }
 
-            const fn meaning(self) -> &'static str {
-                match self { $( Self::$code => concat!($($doc),+) ),+ }
+            /// Returns when a server sends it.
+            pub fn meaning(self) -> &'static str {
+                let text = match self { $( Self::$code => concat!($($doc),+) ),+ };
+                text.trim()
             }
         }
     };
@@ -113,6 +114,8 @@ codes! {
     ServerInUse = "server_in_use", CONFLICT, "The server has spaces";
     /// A server cannot remove itself.
     CannotRemoveSelf = "cannot_remove_self", CONFLICT, "A server cannot remove itself";
+    /// The resource was changed after the version in `if-match`.
+    ChangedMeanwhile = "changed_meanwhile", PRECONDITION_FAILED, "Changed in the meantime";
     /// The request is too large.
     TooLarge = "too_large", PAYLOAD_TOO_LARGE, "The request is too large";
     /// The body has the wrong content type.
@@ -154,45 +157,18 @@ codes! {
     /// The server was removed from its cluster.
     ServerRemoved = "server_removed", SERVICE_UNAVAILABLE, "The server was removed from its \
                                                             cluster";
+    /// The server has a full disk or a failing database, and has not processed the request.
+    /// Send it to another server.
+    NotWritable = "not_writable", SERVICE_UNAVAILABLE, "The server cannot save changes";
     /// The database failed. The change may or may not have been saved.
     StorageFailed = "storage_failed", SERVICE_UNAVAILABLE, "Saving failed";
 }
 
-/// A code as the reference describes it.
-#[derive(Clone, Copy, Debug)]
-pub struct Described {
-    /// The stable name.
-    pub name: &'static str,
-    /// The HTTP status.
-    pub status: StatusCode,
-    /// When a server sends it.
-    pub meaning: &'static str,
-}
-
-/// The failed precondition of a request. It is not a [`Code`], like [`NotWritable`].
-pub const CHANGED_MEANWHILE: Described = Described {
-    name: "changed_meanwhile",
-    status: StatusCode::PRECONDITION_FAILED,
-    meaning: "The resource was changed after the version in `if-match`.",
-};
-
-const NOT_WRITABLE: Described = Described {
-    name: "not_writable",
-    status: Code::StorageFailed.status(),
-    meaning: "The server has a full disk or a failing database, and has not processed the request. \
-              Send it to another server.",
-};
-
-/// Returns every code that a server sends, by status and name. The OpenAPI description and
-/// `docs/src/errors.md` are generated from them.
-pub fn all_codes() -> Vec<Described> {
-    let described = Code::ALL.iter().map(|code| Described {
-        name: code.as_str(),
-        status: code.status(),
-        meaning: code.meaning().trim(),
-    });
-    let mut all: Vec<_> = described.chain([CHANGED_MEANWHILE, NOT_WRITABLE]).collect();
-    all.sort_by_key(|code| (code.status, code.name));
+/// Returns every code, by status and name. The OpenAPI description and `docs/src/errors.md` are
+/// generated from them.
+pub fn all_codes() -> Vec<Code> {
+    let mut all = Code::ALL.to_vec();
+    all.sort_by_key(|code| (code.status(), code.as_str()));
     all
 }
 
@@ -320,21 +296,6 @@ impl IntoResponse for Problem {
             headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         response
-    }
-}
-
-/// The problem `not_writable`, with its detail: the server cannot store changes, and has not
-/// processed the request. It is not a [`Code`], because a new variant would break users of this crate.
-#[derive(Debug)]
-pub struct NotWritable(pub String);
-
-impl IntoResponse for NotWritable {
-    fn into_response(self) -> Response {
-        let similar = Problem::new(Code::StorageFailed, self.0);
-        let (code, title) =
-            (NOT_WRITABLE.name.to_owned(), "The server cannot save changes".to_owned());
-        let body = Json(knot_api::Problem { code, title, ..similar.body() }).into_response();
-        similar.into_response().map(|_| body.into_body())
     }
 }
 

@@ -73,8 +73,8 @@ fn list_codes(openapi: &mut utoipa::openapi::OpenApi) {
         && let Some(RefOr::T(Schema::Object(field))) = problem.properties.get_mut("code")
     {
         let codes = all_codes().into_iter().map(|code| {
-            let status = code.status.as_u16();
-            serde_json::json!({ "value": code.name, "status": status, "description": code.meaning })
+            let status = code.status().as_u16();
+            serde_json::json!({ "value": code.as_str(), "status": status, "description": code.meaning() })
         });
         let codes: serde_json::Value = codes.collect();
         field.extensions = Some([("x-extensible-enum", codes)].into_iter().collect());

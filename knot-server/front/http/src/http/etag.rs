@@ -9,7 +9,6 @@
 //! Two servers can accept edits of the same version at the same time. These edits merge.
 
 use axum::{
-    Json,
     body::{Body, to_bytes},
     extract::{FromRequestParts as _, Request},
     http::{HeaderValue, Method, StatusCode, header},
@@ -25,7 +24,7 @@ use knot_core::{
 use knot_server_state::{
     access::Caller,
     app::{App, causality},
-    problem::{CHANGED_MEANWHILE, Code, Problem},
+    problem::{Code, Problem},
 };
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
@@ -96,20 +95,9 @@ async fn edit(
 
 /// Returns the response to an edit of an older version.
 fn edited() -> Response {
-    let status = CHANGED_MEANWHILE.status;
-    let problem = knot_api::Problem {
-        kind: "about:blank".to_owned(),
-        title: "Changed in the meantime".to_owned(),
-        status: status.as_u16(),
-        code: CHANGED_MEANWHILE.name.to_owned(),
-        detail:
-            "it was changed or deleted after you read it, or the ETag is that of another resource, so \
-             nothing was saved: read it again, and repeat your change"
-                .to_owned(),
-    };
-    let headers =
-        [(header::CONTENT_TYPE, "application/problem+json"), (header::CACHE_CONTROL, "no-store")];
-    (status, headers, Json(problem)).into_response()
+    let detail = "it was changed or deleted after you read it, or the ETag is that of another resource, so \
+                  nothing was saved: read it again, and repeat your change";
+    Problem::new(Code::ChangedMeanwhile, detail).into_response()
 }
 
 /// Adds an ETag to a successful JSON response. If the client knows this ETag, leaves out the body.

@@ -81,7 +81,11 @@ fn the_fields_of_templates() {
 #[test]
 fn the_error_codes() {
     let rows = all_codes().into_iter().map(|code| {
-        [format!("`{}`", code.name), code.status.as_u16().to_string(), code.meaning.to_owned()]
+        [
+            format!("`{}`", code.as_str()),
+            code.status().as_u16().to_string(),
+            code.meaning().to_owned(),
+        ]
     });
     let table = table(["Code", "Status", "Meaning"], rows);
     check(
