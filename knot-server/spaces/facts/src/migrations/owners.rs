@@ -15,7 +15,7 @@ use knot_core::{
     id::Id,
     model::{BackupReason, Ownership, Snapshot, Space, SpaceBackups, User},
     replica::{Changed, HistoryError, Replica},
-    schema::{Entity as _, Field, FieldValue},
+    schema::{Elements as _, Entity as _, Field, FieldValue},
 };
 
 use crate::failure::Failure;
