@@ -96,51 +96,35 @@ struct AboutTemplate {
     readme: Option<Markdown>,
 }
 
-/// `/spaces/{id}/review`. It is not a [`Tab`], because programs may rely on that enum being complete.
-#[derive(Template)]
-#[template(path = "review.html")]
-struct ReviewPage {
-    chrome: Chrome,
-    space: SpaceRow,
-    conflicts: Vec<Conflict>,
-    terminals: Vec<Terminal>,
-    review: Review,
-}
-
-impl ReviewPage {
-    fn tabs(&self) -> Vec<(&'static str, bool)> {
-        tabs(&self.space, "review")
-    }
-}
-
-/// Returns the names of the tabs that the user can open, and whether each is the current one.
-fn tabs(space: &SpaceRow, current: &str) -> Vec<(&'static str, bool)> {
-    let may = space.may;
-    let all = [
-        ("overview", true),
-        ("review", current == "review" || (may.enter && space.confined_to.is_some())),
-        ("logs", true),
-        ("activity", true),
-        ("backups", true),
-        ("sharing", may.share),
-        ("settings", may.edit || may.relocate),
-    ];
-    all.into_iter()
-        .filter_map(|(name, is_open)| is_open.then_some((name, name == current)))
-        .collect()
-}
-
 impl SpacePage {
-    fn tabs(&self) -> Vec<(&'static str, bool)> {
-        let current = match self.tab {
+    /// Returns the name of the current tab.
+    fn current(&self) -> &'static str {
+        match self.tab {
             Tab::Overview(_) => "overview",
+            Tab::Review(_) => "review",
             Tab::Logs(_) => "logs",
             Tab::Activity(_) => "activity",
             Tab::Backups(_) => "backups",
             Tab::Sharing(_) => "sharing",
             Tab::Settings(_) => "settings",
-        };
-        tabs(&self.space, current)
+        }
+    }
+
+    /// Returns the names of the tabs that the user can open, and whether each is the current one.
+    fn tabs(&self) -> Vec<(&'static str, bool)> {
+        let (may, current) = (self.space.may, self.current());
+        let all = [
+            ("overview", true),
+            ("review", current == "review" || (may.enter && self.space.confined_to.is_some())),
+            ("logs", true),
+            ("activity", true),
+            ("backups", true),
+            ("sharing", may.share),
+            ("settings", may.edit || may.relocate),
+        ];
+        all.into_iter()
+            .filter_map(|(name, is_open)| is_open.then_some((name, name == current)))
+            .collect()
     }
 
     fn audience(access: &Access) -> &'static str {
@@ -157,6 +141,8 @@ impl SpacePage {
 pub enum Tab {
     /// What is open in the space, or how its start is going.
     Overview(OverviewTab),
+    /// The work of a confined token.
+    Review(Box<Review>),
     /// One of its logs.
     Logs(LogsTab),
     /// Its entries in the activity log.
@@ -333,22 +319,6 @@ impl SpaceVisit {
             Ok(tab) => tab,
             Err(problem) => return self.visitor.show_problem(problem),
         };
-        let page = |chrome, space, conflicts, terminals| SpacePage {
-            chrome,
-            space,
-            conflicts,
-            terminals,
-            tab,
-        };
-        self.render(app, page).await
-    }
-
-    /// Renders a page that has the header of the space.
-    async fn render<P: Template>(
-        self,
-        app: &App,
-        page: impl FnOnce(Chrome, SpaceRow, Vec<Conflict>, Vec<Terminal>) -> P,
-    ) -> Response {
         let Self { visitor: Visitor { caller, chrome }, space, row, setup } = self;
         // For other users, a look at the terminals would be an entry into the space, which is logged.
         let is_user = space.owner() == caller.user || space.is_shared_with(caller.user);
@@ -362,7 +332,7 @@ impl SpaceVisit {
                 && permissions::may_use_template(&caller, &template))
             .then(|| Markdown(template.readme.clone())),
         });
-        let page = page(chrome, row, conflicts, terminals);
+        let page = SpacePage { chrome, space: row, conflicts, terminals, tab };
         let editor =
             if may_enter(app, &caller, &space) { editor::url(app, &space).await } else { None };
         let page = html_with_values(

@@ -7,7 +7,7 @@ use knot_server_http::{html::html, http::extract::PathParam};
 use knot_server_rules::review::{find, read};
 use knot_server_state::app::App;
 
-use super::{ReviewPage, SpaceVisit};
+use super::{SpaceVisit, Tab};
 use crate::{Chrome, visitor::Visitor};
 
 #[derive(Template)]
@@ -29,16 +29,7 @@ pub(crate) async fn page(
     };
     let review = read(&app, &visitor.caller, &space, true).await;
     match visit {
-        Ok(visit) => {
-            let page = |chrome, space, conflicts, terminals| ReviewPage {
-                chrome,
-                space,
-                conflicts,
-                terminals,
-                review,
-            };
-            visit.render(&app, page).await
-        }
+        Ok(visit) => visit.show(&app, Ok(Tab::Review(Box::new(review)))).await,
         Err(_) => html(&DeletedReviewPage { chrome: visitor.chrome, review }),
     }
 }
