@@ -204,13 +204,6 @@ pub(crate) struct Container {
     pub(crate) replaced_binds: BTreeMap<String, String>,
 }
 
-impl Container {
-    /// Returns whether release 0.2.0 or an earlier one has read it.
-    pub(crate) fn is_of_earlier_release(&self) -> bool {
-        self.network.is_none()
-    }
-}
-
 /// The content of a path in the checkout that a service mounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -22,6 +22,7 @@ mod image_steps;
 mod json;
 mod layer;
 mod limits;
+mod migrations;
 mod mount;
 mod networking;
 mod node;

@@ -65,18 +65,12 @@ impl Recipe {
         }
     }
 
-    /// Returns the names of the Compose file's containers, if release 0.2.0 or an earlier one has read it.
-    pub fn earlier_containers(&self) -> BTreeSet<String> {
-        let earlier = self.containers().filter(|one| one.is_of_earlier_release());
-        earlier.map(|one| one.name.clone()).collect()
-    }
-
     /// Returns the names of the services that have an image of their own.
     pub fn service_names(&self) -> Vec<String> {
         self.project.services.iter().map(|service| service.name.clone()).collect()
     }
 
-    fn containers(&self) -> impl Iterator<Item = &Container> {
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &Container> {
         self.project.main.iter().chain(&self.project.services)
     }
 
