@@ -28,7 +28,8 @@ use knot_reconciler::{Engines, home_queries::HomeQueryServer};
 use knot_server_operations::config::join_line::Newcomer;
 use knot_server_state::app::{
     AgentConnector, AgentReader, AgentWriter, ClusterControl, JoinTokenError, ReachError,
-    Reachability, agent_stream::missing_agent,
+    Reachability,
+    agent_stream::{FileScope, missing_agent},
 };
 use tokio::{
     io::{AsyncRead, DuplexStream, ReadBuf},
@@ -74,29 +75,6 @@ impl AsyncRead for LocalReply {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(context, buffer)
-    }
-}
-
-impl Agents {
-    /// Opens a stream on which the home of a space serves its files through a helper.
-    async fn open_files(
-        &self,
-        home: ServerId,
-        space: Id<Space>,
-        user: Id<User>,
-        only_unused: bool,
-    ) -> Result<(AgentReader, AgentWriter), ReachError> {
-        if home != self.node.replica.me() {
-            let opened = ask_for_files(&self.node.net, home, space, user, only_unused).await;
-            return opened.map_err(|error| {
-                ReachError::Failed(format!("only its home has the files: {error}"))
-            });
-        }
-        let ((ours, theirs), answers) = (tokio::io::duplex(BUFFER_SIZE), self.answers.clone());
-        // It ends with the stream.
-        tokio::spawn(async move { answers.rescue(space, user, only_unused, theirs).await });
-        let (reader, writer) = tokio::io::split(ours);
-        Ok((Box::new(reader) as AgentReader, Box::new(writer) as AgentWriter))
     }
 }
 
@@ -156,22 +134,27 @@ impl AgentConnector for Agents {
         })
     }
 
-    fn open_stopped(
+    fn open_files(
         &self,
         home: ServerId,
         space: Id<Space>,
         user: Id<User>,
+        scope: FileScope,
     ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
-        Box::pin(self.open_files(home, space, user, false))
-    }
-
-    fn open_unused(
-        &self,
-        home: ServerId,
-        space: Id<Space>,
-        user: Id<User>,
-    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
-        Box::pin(self.open_files(home, space, user, true))
+        let only_unused = matches!(scope, FileScope::Unused);
+        Box::pin(async move {
+            if home != self.node.replica.me() {
+                let opened = ask_for_files(&self.node.net, home, space, user, only_unused).await;
+                return opened.map_err(|error| {
+                    ReachError::Failed(format!("only its home has the files: {error}"))
+                });
+            }
+            let ((ours, theirs), answers) = (tokio::io::duplex(BUFFER_SIZE), self.answers.clone());
+            // It ends with the stream.
+            tokio::spawn(async move { answers.rescue(space, user, only_unused, theirs).await });
+            let (reader, writer) = tokio::io::split(ours);
+            Ok((Box::new(reader) as AgentReader, Box::new(writer) as AgentWriter))
+        })
     }
 
     fn open_service(

@@ -31,8 +31,7 @@ pub enum HomeQuery {
 
 /// A query for the log of a service, which is answered like [`HomeQuery::Logs`].
 ///
-/// It is not a [`HomeQuery`], because programs may rely on that enum being complete. An older home does not
-/// understand it, and sends nothing.
+/// It is not a [`HomeQuery`], because servers send it as a frame of its own kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceLogQuery {
     /// The space.

@@ -83,23 +83,13 @@ pub trait AgentConnector: Send + Sync {
         })
     }
 
-    /// Opens a stream on which the home of a space that does not run serves its files to `user`. It continues as
-    /// after [`Open::Sftp`].
-    fn open_stopped(
+    /// Opens a stream on which the home of a space serves its files to `user`. It continues as after [`Open::Sftp`].
+    fn open_files(
         &self,
         _home: ServerId,
         _space: Id<Space>,
         _user: Id<User>,
-    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
-        Box::pin(async { Err(ReachError::NotRunning) })
-    }
-
-    /// Like [`Self::open_stopped`], to read the volumes that no service uses. The space may run.
-    fn open_unused(
-        &self,
-        _home: ServerId,
-        _space: Id<Space>,
-        _user: Id<User>,
+        _scope: FileScope,
     ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
         Box::pin(async { Err(ReachError::NotRunning) })
     }
@@ -252,7 +242,6 @@ pub async fn ask_once<R: DeserializeOwned + Send>(
 
 /// The files of a space that its home serves through a helper.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum FileScope {
     /// All that survive a stop. The space must not run.
     Stopped,
@@ -270,11 +259,7 @@ pub async fn open_files(
     if space.owner() != user {
         return Err(ReachError::NotRunning.into());
     }
-    // A release has `open_stopped` without a scope, so the connector needs two methods.
-    let stream = match scope {
-        FileScope::Stopped => reach.open_stopped(space.placement.server, space.id(), user),
-        FileScope::Unused => reach.open_unused(space.placement.server, space.id(), user),
-    };
+    let stream = reach.open_files(space.placement.server, space.id(), user, scope);
     let failed = |why: &str| Error::Refused { refusal: Refusal::Failed, why: why.to_owned() };
     let opened = timeout(HELPER_TIMEOUT, async {
         let (mut reader, writer) = stream.await?;
