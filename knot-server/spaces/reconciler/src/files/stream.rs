@@ -78,9 +78,7 @@ pub(super) async fn request(
             Err(AttemptError::Interrupted(failed(&why)))
         }
         Ok(Some(Answer::Refused { why, .. })) => Err(AttemptError::Refused(failed(&why))),
-        Ok(_) | Err(wire::Error::Unknown(_)) => {
-            Err(AttemptError::Interrupted(failed("the agent is too old; restart the space")))
-        }
+        Ok(_) => Err(AttemptError::Interrupted(failed("the agent has not answered; try again"))),
         Err(error) => Err(AttemptError::Interrupted(failed(&error.to_string()))),
     }
 }
