@@ -187,11 +187,10 @@ pub struct ServerStatus {
     /// The server's [`Template::FEATURES`](super::Template::FEATURES).
     #[serde(default)]
     pub features: BTreeSet<String>,
-    /// Whether the server keeps the [copies](super::Space::other_copies) of a space apart, and can
-    /// restore one.
+    /// Always `true`. Servers of 0.4.0 read it, before they restore a [copy](super::Space::other_copies) here.
     #[serde(default)]
     pub knows_copies: bool,
-    /// Whether the server acts on [`Volume::replaces`](struct@super::Volume).
+    /// Always `true`. Servers of 0.4.0 read it, before they set [`Volume::replaces`](struct@super::Volume).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub exchanges_volumes: bool,
     /// The state of the network around the server. Servers do not publish this field: the one that

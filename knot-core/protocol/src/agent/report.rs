@@ -27,7 +27,7 @@ pub struct Report {
     /// The state of the workspace, if the space has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workspace: Option<Box<WorkspaceReport>>,
-    /// Whether the agent knows [queries](super::query).
+    /// Always `true`. Servers of 0.4.0 send no [queries](super::query) without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub answers_queries: bool,
 }

@@ -27,7 +27,12 @@ pub fn with_warnings(news: Vec<String>, status: &SpaceStatus) -> Option<String> 
     Some(join(all.map(String::as_str))).filter(|text| !text.is_empty())
 }
 
-/// Sets the joined notice and the texts of the problems from the typed lists. Views show them.
+/// Joins all notices of a record.
+pub fn all(status: &SpaceStatus) -> Option<String> {
+    joined(&status.notices).map(|notice| notice.message)
+}
+
+/// Sets the joined notice and the texts of the problems from the typed lists. Servers of 0.4.0 read that notice.
 pub fn derive_texts(status: &mut SpaceStatus) {
     status.notice = joined(&status.notices);
     if let Some(workspace) = &mut status.workspace {

@@ -63,7 +63,7 @@ fn from_home(context: &SpaceContext<'_>) -> Option<String> {
     let news = status.cause.clone().or_else(|| context.progress.clone());
     let message = match news.is_some() || !status.files.missing.is_empty() {
         true => with_warnings(news, Some(status)),
-        false => status.notice.as_ref().map(|notice| notice.message.clone()),
+        false => knot_facts::notices::all(status),
     };
     with_remarks(message, status, context.route.is_some(), context.is_agent_refused)
 }
