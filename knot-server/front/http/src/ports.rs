@@ -25,8 +25,6 @@ pub mod space_to_space;
 mod start;
 mod upload;
 
-use std::sync::Arc;
-
 use axum::{
     Router,
     extract::{Request, State},
@@ -37,14 +35,7 @@ use axum::{
 use knot_server_state::app::{App, ports::address};
 
 use self::{handler::Ports, request::PortRequest};
-use crate::steps::{Next, before};
-
-/// Wraps knot's own router for the HTTP address: requests to host names of ports go to the ports,
-/// all others to `own`. Without a domain, returns `own` unchanged.
-pub fn router(app: &App, own: Router) -> Router {
-    let Some(hosts) = Hosts::of(app).map(Arc::new) else { return own };
-    before(own, |request, next| async move { dispatch(Some(&hosts), request, next).await })
-}
+use crate::steps::Next;
 
 /// The ports that the HTTP address serves, by their host names.
 pub struct Hosts {

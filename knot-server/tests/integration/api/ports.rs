@@ -1,7 +1,7 @@
 //! Ports of spaces over HTTP: access, forwarding, and the separation from knot's own pages. The
 //! programs are real ones on loopback, and fake agents connect to them.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
     Json, Router,
@@ -22,7 +22,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_server::routes::router;
-use knot_server_http::{http::serve, ports};
+use knot_server_http::{http::serve, ports, steps::before};
 use knot_server_rules::accounts::users;
 use knot_server_state::app::{PortSettings, ReachError};
 use reqwest::{Method, RequestBuilder, StatusCode, header};
@@ -87,7 +87,10 @@ impl Fixture {
             url: Some(format!("http://{path_address}")),
             main: format!("http://{host}:{}", address.port()),
         });
-        let routes_with_ports = ports::router(&server.app, router(server.app.clone()));
+        let hosts = ports::Hosts::of(&server.app).map(Arc::new);
+        let routes_with_ports = before(router(server.app.clone()), |request, next| async move {
+            ports::dispatch(hosts.as_deref(), request, next).await
+        });
         tokio::spawn(serve(main, routes_with_ports, server.stop.clone()));
         tokio::spawn(serve(by_path, ports::apart(&server.app), server.stop.clone()));
         tokio::spawn(async move { axum::serve(program, routes()).await });

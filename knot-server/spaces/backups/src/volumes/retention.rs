@@ -153,16 +153,9 @@ pub fn kept_after_deletion(
 
 /// Marks exactly the snapshots that are not kept, and returns those to remove now. A backup of
 /// changes goes at once if a later snapshot has the same day.
+///
+/// `has_passed` judges ages, like [`has_passed`](knot_core::replica::Replica::has_passed).
 pub fn mark(
-    snapshots: &mut [Snapshot],
-    is_kept: impl Fn(&SnapshotRef) -> bool,
-    now: Timestamp,
-) -> Vec<SnapshotRef> {
-    mark_with(snapshots, is_kept, now, |since, age| since.plus(age) <= now)
-}
-
-/// Like [`mark`], with a judge of ages such as [`has_passed`](knot_core::replica::Replica::has_passed).
-pub fn mark_with(
     snapshots: &mut [Snapshot],
     is_kept: impl Fn(&SnapshotRef) -> bool,
     now: Timestamp,
@@ -209,7 +202,12 @@ mod tests {
             let mut kept = kept(&snapshots, &BTreeMap::new());
             let all = Vec::from_iter(snapshots.iter().rev().cloned());
             kept.extend(needed(&all, |one| kept.contains(one)));
-            let due = mark(&mut snapshots, |one| kept.contains(one), now);
+            let due = mark(
+                &mut snapshots,
+                |one| kept.contains(one),
+                now,
+                |since, age| since.plus(age) <= now,
+            );
             snapshots.retain(|one| !due.contains(&one.reference));
         }
         snapshots.iter().map(|one| one.reference.id.parse().unwrap()).collect()

@@ -80,7 +80,7 @@ pub(super) async fn apply(
     let is_kept =
         |one: &_| named.contains(one) || kept.as_ref().is_none_or(|all| all.contains(one));
     let has_passed = |since, age| replica.has_passed(since, age);
-    let due = retention::mark_with(&mut stored, is_kept, replica.now(), has_passed);
+    let due = retention::mark(&mut stored, is_kept, replica.now(), has_passed);
     locked.write(Event::judged(stored)).await?;
     let mut removed = BTreeSet::new();
     for snapshot in &due {
