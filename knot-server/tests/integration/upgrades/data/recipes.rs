@@ -21,9 +21,9 @@ pub(super) fn check_volumes(site: &Site) {
     };
     site.knot(0, "space start renamed");
     assert!(!rows("db").contains("before") && !rows("test-db").contains("before"));
-    site.knot(0, "volume reattach renamed:db-old-1 --to db");
+    site.knot(0, "volume reattach renamed:repo-db-old-1 --to repo-db");
     assert!(rows("db").contains("before the emptying"));
-    site.knot(0, "volume reattach renamed:test-db --to fresh");
+    site.knot(0, "volume reattach renamed:repo-test-db --to repo-fresh");
     assert!(rows("test-db").contains("before the rebuild"));
 }
 
