@@ -2,7 +2,6 @@
 
 mod basis;
 mod consent;
-mod copies;
 mod files;
 mod notices;
 mod recoveries;
@@ -11,6 +10,7 @@ mod services;
 mod status;
 mod systems;
 mod takeover;
+mod twins;
 mod volume;
 mod workspace;
 
@@ -22,7 +22,6 @@ use uuid::Uuid;
 pub use self::{
     basis::StartBasis,
     consent::Consent,
-    copies::RestoredCopy,
     files::{FilesStatus, Fill, Incoming, Source, Stage, Tree},
     notices::{
         CauseKind, NoticeLifetime, NoticeTopic, SetupProblem, SetupProblemKind, SpaceNotice,
@@ -33,6 +32,7 @@ pub use self::{
         Countdowns, Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus,
     },
     systems::{DormantSystem, SystemVolume, SystemsStatus},
+    twins::RestoredCopy,
     volume::{Reattach, Volume, VolumeStatus},
     workspace::{Omission, Repository, WorkspaceStatus},
 };
