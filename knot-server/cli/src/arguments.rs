@@ -13,8 +13,8 @@ use super::context::GlobalOptions;
 use super::failure::Failure;
 use super::host_policy;
 use super::{
-    activity, authorities, backups, copies, cp, describe, groups, keepers, keys, limits, login,
-    notifications, offers, port_forward, ports, providers, roles, secrets, sessions, spaces,
+    acknowledgements, activity, authorities, backups, cp, describe, groups, keepers, keys, limits,
+    login, notifications, offers, port_forward, ports, providers, roles, secrets, sessions, spaces,
     ssh_config, ssh_dial, ssh_proxy, templates, tokens, undelete, users, variables, volumes,
 };
 
@@ -194,7 +194,7 @@ pub(crate) enum Server {
     /// Show or set how many servers hold a write before it is confirmed
     WritePolicy {
         /// New number of servers, for all users
-        #[arg(value_name = "COPIES", value_parser = copies::parse)]
+        #[arg(value_name = "COPIES", value_parser = acknowledgements::parse)]
         number: Option<u64>,
     },
 }

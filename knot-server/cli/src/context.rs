@@ -2,10 +2,10 @@
 
 use clap::Args;
 
+use super::acknowledgements::{self, Copies};
 use super::address::Address;
 use super::client::{Client, LastSpace};
 use super::config::{Config, ConfigDir};
-use super::copies::{self, Copies};
 use super::endpoints::Endpoints;
 use super::failure::Failure;
 use super::output::OutputFormat;
@@ -27,7 +27,7 @@ pub(crate) struct GlobalOptions {
     token: Option<String>,
     /// Wait until N servers hold a write [default: the cluster's write policy] [env: KNOT_COPIES]
     #[arg(long, global = true, help_heading = GLOBAL_OPTIONS, value_name = "N")]
-    #[arg(value_parser = copies::parse)]
+    #[arg(value_parser = acknowledgements::parse)]
     copies: Option<u64>,
     /// Print JSON, and errors as problem JSON (RFC 9457)
     #[arg(long, global = true, help_heading = GLOBAL_OPTIONS)]
@@ -143,7 +143,7 @@ impl Context {
 fn copies_from_environment() -> Result<Option<u64>, Failure> {
     let Some(text) = variable("KNOT_COPIES") else { return Ok(None) };
     let invalid = |why| Failure::usage(format!("invalid KNOT_COPIES `{text}`: {why}"));
-    copies::parse(&text).map(Some).map_err(invalid)
+    acknowledgements::parse(&text).map(Some).map_err(invalid)
 }
 
 fn no_server() -> Failure {

@@ -20,6 +20,7 @@ use self::failure::Failure;
 pub mod printing;
 
 mod access;
+mod acknowledgements;
 mod activity;
 mod address;
 mod arguments;
@@ -34,7 +35,6 @@ mod command_stream;
 mod config;
 mod context;
 mod continuation;
-mod copies;
 mod cp;
 mod create;
 mod credentials;

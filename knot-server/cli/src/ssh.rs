@@ -15,10 +15,10 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::{
+    acknowledgements::Copies,
     client::{Body, Client, Liveness, cause},
     config::ConfigDir,
     context::Context,
-    copies::Copies,
     ensure_running::{Entry, ensure_running},
     failure::{Exit, Failure},
     ssh_config,
