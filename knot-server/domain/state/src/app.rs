@@ -1,9 +1,9 @@
 //! The state of a server that the HTTP API, ports and the SSH gateway share.
 
+pub mod acknowledgements;
 pub mod agent_stream;
 pub mod causality;
 pub mod cluster;
-pub mod copies;
 mod drain;
 pub mod locks;
 pub mod open_backups;

@@ -7,14 +7,14 @@ use knot_server_state::{
         Caller,
         permissions::{self, Action},
     },
-    app::{App, copies},
+    app::{App, acknowledgements},
     problem::{Code, Problem},
 };
 
 /// Returns the write policy, if the caller may see it.
 pub fn get(app: &App, caller: &Caller) -> Result<WritePolicy, Problem> {
     permissions::check(caller, Action::WritePolicy)?;
-    Ok(WritePolicy { copies: copies::by_default(app) })
+    Ok(WritePolicy { copies: acknowledgements::by_default(app) })
 }
 
 /// Replaces the write policy. The cluster may have fewer servers than it asks for.

@@ -9,7 +9,7 @@ use axum::{
 use knot_api::{COPIES_HEADER, COPIES_WANTED_HEADER, MAX_COPIES, PREFER_COPIES};
 use knot_core::replica::Writes;
 use knot_server_monitoring::activity::notes::note;
-use knot_server_state::app::{App, copies};
+use knot_server_state::app::{App, acknowledgements};
 
 use super::prefer::{PREFERENCE_APPLIED, preference};
 use crate::steps::Next;
@@ -27,7 +27,7 @@ pub async fn wait(app: &App, request: Request, next: impl Next) -> Response {
     if only_reads {
         return handled.await;
     }
-    let wanted = preferred.unwrap_or_else(|| copies::by_default(app));
+    let wanted = preferred.unwrap_or_else(|| acknowledgements::by_default(app));
     if wanted == 1 && preferred.is_none() {
         return handled.await;
     }
@@ -43,7 +43,7 @@ pub async fn wait(app: &App, request: Request, next: impl Next) -> Response {
     if writes.is_empty() {
         return response;
     }
-    let copies = Box::pin(copies::wait(app, &writes, wanted)).await;
+    let copies = Box::pin(acknowledgements::wait(app, &writes, wanted)).await;
     response.headers_mut().insert(COPIES_HEADER, copies.into());
     if preferred == Some(copies)
         && let Ok(applied) = HeaderValue::try_from(format!("{PREFER_COPIES}={copies}"))
