@@ -16,7 +16,9 @@ use knot_server_handlers::{
     api::{activity, certificates, download, endpoints, health},
     scim,
 };
-use knot_server_http::http::{body, causality, compression, controls, copies, etag, trace};
+use knot_server_http::http::{
+    acknowledgements, body, causality, compression, controls, etag, trace,
+};
 use knot_server_pages::{self as pages, sign_in};
 use knot_server_rules::accounts::providers::SCIM_PATH;
 use knot_server_state::app::App;
@@ -58,7 +60,7 @@ async fn handle(State(shared): State<Arc<Shared>>, mut request: Request, next: N
     let next = |request| etag::check(app, request, next);
     let next = |request| causality::track(app, request, next);
     let next = |request| compression::compress(compressor, request, next);
-    let next = |request| copies::wait(app, request, next);
+    let next = |request| acknowledgements::wait(app, request, next);
     let next = |request| activity::record(app, request, next);
     trace::trace(app, request, next).await
 }

@@ -1,10 +1,10 @@
 //! Extractors, middleware and connections for the handlers of the API, the pages and SCIM.
 
+pub mod acknowledgements;
 pub mod body;
 pub mod causality;
 pub mod compression;
 pub mod controls;
-pub mod copies;
 pub mod erased;
 pub mod etag;
 pub mod extract;
