@@ -3,11 +3,11 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
+mod acknowledgements;
 mod batches;
 pub(crate) mod command;
 mod concurrency;
 mod continuation;
-mod copies;
 mod deleted;
 mod description;
 mod diagnostics;
