@@ -13,7 +13,7 @@
 
 mod access;
 mod accounts;
-mod copies;
+mod acknowledgements;
 mod creates;
 mod day;
 pub(crate) mod docker;

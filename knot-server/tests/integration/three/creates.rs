@@ -16,7 +16,7 @@ use knot_test_support::{
 };
 use serde_json::{Value, json};
 
-use super::{copies::knot, docker::containers, nomad::SharedNomad};
+use super::{acknowledgements::knot, docker::containers, nomad::SharedNomad};
 use crate::{
     api::fixture::{Client, fetch},
     e2e::browser::Browser,

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use knot_test_support::cluster::TestCluster;
 
-use super::copies::knot;
+use super::acknowledgements::knot;
 
 #[test]
 fn commands_and_moves_carry_every_byte_over_a_long_path() {
