@@ -3,7 +3,6 @@
 pub mod backups;
 pub mod confined;
 pub mod continuation;
-pub mod copies;
 pub mod duplicate;
 pub mod edit;
 mod former_archives;
@@ -31,6 +30,7 @@ pub mod service_commands;
 pub mod services;
 pub mod start;
 mod time_zone;
+pub mod twins;
 pub mod volumes;
 
 use knot_api::EditBasis;

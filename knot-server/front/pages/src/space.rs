@@ -34,7 +34,7 @@ use knot_server_http::{
     },
     ports::editor,
 };
-use knot_server_rules::spaces::{continuation, copies};
+use knot_server_rules::spaces::{continuation, twins};
 use knot_server_state::{
     access::{
         Lookup, may_enter,
@@ -296,7 +296,7 @@ impl FromRequestParts<App> for SpaceVisit {
             Ok(space) => {
                 let view = Arc::new(knot_api::Space {
                     continuation: continuation::show(app, caller, &space),
-                    other_copies: copies::show(app, Some(caller), &space),
+                    other_copies: twins::show(app, Some(caller), &space),
                     files: second_copy::show(app, &space),
                     ..SpaceViews::new(app, &lookup).show(&space)
                 });

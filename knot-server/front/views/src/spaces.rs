@@ -21,7 +21,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::Platform;
-use knot_server_rules::spaces::{copies, lifecycle::awaits_removal};
+use knot_server_rules::spaces::{lifecycle::awaits_removal, twins};
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -122,7 +122,7 @@ impl<'a> SpaceViews<'a> {
             status: status.as_ref(),
             server: server.as_deref(),
             conflicts,
-            other_copies: copies::show(self.app, None, doc),
+            other_copies: twins::show(self.app, None, doc),
             token: space
                 .confined_to
                 .and_then(|token| Some(self.app.replica.get(token)?.name.clone())),

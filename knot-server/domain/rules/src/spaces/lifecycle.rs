@@ -30,11 +30,11 @@ use knot_templates::template_file::notation::is_sealed;
 use uuid::Uuid;
 
 use super::{
-    confined, copies, lifetime, new_names, parameters, place,
+    confined, lifetime, new_names, parameters, place,
     quota::{self, Change},
     repository::{self, Source},
     start::template_heads,
-    time_zone, to_change,
+    time_zone, to_change, twins,
 };
 use crate::{repeated, secrets};
 
@@ -52,7 +52,7 @@ pub enum Created {
 /// Creates a space, which begins with the files of a snapshot if there is one.
 ///
 /// The idempotency key `key` determines the id. So repeated requests create one space, even through
-/// different servers. If these cannot reach each other, the space has several [`copies`].
+/// different servers. If these cannot reach each other, the space has several [`twins`].
 pub async fn create(
     app: &App,
     caller: &Caller,
@@ -166,7 +166,7 @@ pub(super) async fn create_with(
     let new = place::NewSpace { app, caller, template: &template, wish: &wish };
     let placement = new.place(&present, key)?;
     let server = placement.server;
-    let copy = key.and_then(|_| copies::first_placement(app, &template, server));
+    let copy = key.and_then(|_| twins::first_placement(app, &template, server));
     let placement = copy.unwrap_or(placement);
     check_isolation(app, caller, template.id(), server)?;
     let bytes = files.as_ref().map(|files| files.size(app));

@@ -4,7 +4,6 @@
 #![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
 
 mod backups;
-mod copies;
 mod diagnostics;
 mod edit;
 mod lifetime;
@@ -16,6 +15,7 @@ mod review;
 mod select;
 mod services;
 mod stops;
+mod twins;
 
 use axum::{
     extract::State,
@@ -37,11 +37,10 @@ use knot_server_http::http::{
     list::ListQuery,
 };
 use knot_server_rules::spaces::{
-    continuation,
-    copies::show as show_copies,
-    duplicate,
+    continuation, duplicate,
     lifecycle::{self, Created},
     place, start,
+    twins::show as show_copies,
 };
 use knot_server_state::{
     access::{Caller, Lookup, permissions},
@@ -55,7 +54,7 @@ use utoipa::IntoParams;
 use crate::api::endpoint::handlers;
 
 handlers! {
-    mod backups, copies, diagnostics, edit, lifetime, parameters, recover, rehome, resolve, review, services, stops;
+    mod backups, twins, diagnostics, edit, lifetime, parameters, recover, rehome, resolve, review, services, stops;
 
     /// Lists the spaces that the caller may see.
     LIST_SPACES => list { responses((status = 200, body = Spaces)) }

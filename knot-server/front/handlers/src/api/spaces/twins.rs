@@ -3,7 +3,7 @@
 use axum::{extract::State, http::StatusCode};
 use knot_api::{RestoreCopy, Space};
 use knot_server_http::http::{body::Body, extract::PathParam};
-use knot_server_rules::spaces::copies;
+use knot_server_rules::spaces::twins;
 use knot_server_state::{access::Caller, app::App};
 
 use super::{SpaceResult, respond};
@@ -25,11 +25,11 @@ async fn restore(
     PathParam(key): PathParam,
     Body(wanted): Body<RestoreCopy>,
 ) -> SpaceResult {
-    let committed = copies::restore(&app, &caller, &key, wanted).await?;
+    let committed = twins::restore(&app, &caller, &key, wanted).await?;
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 async fn dismiss(State(app): State<App>, caller: Caller, PathParam(key): PathParam) -> SpaceResult {
-    let committed = copies::dismiss(&app, &caller, &key).await?;
+    let committed = twins::dismiss(&app, &caller, &key).await?;
     respond(&app, &caller, StatusCode::OK, &committed)
 }
