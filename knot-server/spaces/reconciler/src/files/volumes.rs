@@ -6,7 +6,6 @@
 
 mod archives;
 pub(crate) mod aside;
-mod copies;
 pub(crate) mod homes;
 pub(crate) mod missing;
 mod mount;
@@ -14,6 +13,7 @@ mod orphans;
 mod remains;
 pub(super) mod spares;
 mod trees;
+mod twins;
 mod undeleted;
 
 use std::{
@@ -208,7 +208,7 @@ async fn apply_documents(
         }
         if volume.server.uuid() != context.me.0 {
             if volume.is_declared(id) {
-                copies::follow_home(context, &volume, spec.id).await?;
+                twins::follow_home(context, &volume, spec.id).await?;
             } else {
                 // The volume may have followed its space to another engine, as a copy.
                 archive_unless(context, id, spec.id).await?;
@@ -321,7 +321,7 @@ async fn remove_deleted(context: &Context) -> Result<(), EditError> {
         };
         let driver =
             volume.platform.parse().ok().and_then(|platform| context.engines.driver(platform));
-        let is_due = match copies::outlived_document(context, &volume, engine) {
+        let is_due = match twins::outlived_document(context, &volume, engine) {
             true => has_retention_ended(context, volume.space),
             false => volume.server.uuid() == context.me.0,
         };
@@ -358,7 +358,7 @@ async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
             continue;
         }
         let (id, engine) = (volume.id(), engine_id(volume.id(), &volume, space.as_deref()));
-        let is_here = volume.is_declared(id) && copies::is_here(context, id, engine);
+        let is_here = volume.is_declared(id) && twins::is_here(context, id, engine);
         let (me, mine) = (context.me, is_here || volume.server.uuid() == context.me.0);
         if volume.keep || !volume.is_declared(id) {
             context

@@ -17,7 +17,7 @@ use knot_facts::{
     volumes::engine_id,
 };
 
-use super::{change, copies, has_retention_ended, is_gone, is_reattached, later_ids, status};
+use super::{change, has_retention_ended, is_gone, is_reattached, later_ids, status, twins};
 use crate::{context::Context, files::origins, record};
 
 /// Maximum number of earlier ids of an undeleted space under which to look for its volumes.
@@ -65,7 +65,7 @@ pub(super) fn is_left_behind(context: &Context, volume: &Doc<Volume>) -> bool {
     let engine = engine_id(volume.id(), volume, replica.deleted(volume.space).as_deref());
     let can_use_it = |id| replica.get(id).is_some() || !has_retention_ended(context, id);
     !volume.cache
-        && copies::is_here(context, volume.id(), engine)
+        && twins::is_here(context, volume.id(), engine)
         && later_ids(replica, volume.space).any(can_use_it)
         && !is_reattached(context, volume, engine)
         && Facts::read(&Coverage::read(replica), volume.space, *me)
