@@ -15,7 +15,7 @@ mod authorities;
 mod binds;
 mod blueprint;
 mod container;
-mod copies;
+mod copied_files;
 mod disk;
 mod editor;
 mod empty;

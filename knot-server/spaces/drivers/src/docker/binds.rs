@@ -18,7 +18,7 @@ use knot_engine::{Progress, ServiceSpec};
 
 use super::{
     Docker,
-    copies::Copy,
+    copied_files::Copy,
     engine::{Client, EngineResult},
     image::Image,
     parts::{Bind, Part, mount},
