@@ -7,10 +7,10 @@
 //! So a crash can lose the last entries. A stop loses the hosts that the home has not yet read from
 //! the gate. The input of a command appears when its connection ends.
 
-mod copies;
 mod extract;
 mod line;
 mod mask;
+mod spreading;
 mod store;
 
 use std::{
@@ -35,9 +35,9 @@ use tokio_util::sync::CancellationToken;
 pub use self::extract::Extract;
 use self::store::{Part, Store};
 pub use self::{
-    copies::Holders,
     line::{Kind, Line, MAX_RAW_TEXT, Pushed, UNCONFIRMED, quote},
     mask::review_mask,
+    spreading::Holders,
 };
 
 /// An upper bound for one server's lines about a space as JSON, in bytes.
