@@ -1,6 +1,6 @@
 //! Spaces for coding agents: confined tokens, times to live, limits on outgoing traffic, and `knot mcp`.
 
-mod copies;
+mod duplicates;
 mod git;
 mod histories;
 mod mcp;
