@@ -9,7 +9,7 @@ mod former_archives;
 pub mod former_names;
 pub(crate) mod former_owners;
 pub mod inside;
-mod kept;
+mod keeper_reach;
 pub mod lasting;
 pub mod lifecycle;
 pub mod lifetime;

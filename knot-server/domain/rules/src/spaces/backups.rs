@@ -16,7 +16,7 @@ use knot_server_state::{
 };
 
 use super::{
-    change, duplicate, former_owners, kept,
+    change, duplicate, former_owners, keeper_reach,
     lifecycle::{self, Created, FirstFiles},
     newer_work,
     place::Wish,
@@ -68,7 +68,7 @@ pub async fn restore(
     let snapshot = find(app, caller, &space, backup)?;
     let space = to_change(app, caller, key, SpaceAction::Volumes)?;
     check_home(app, &space)?;
-    kept::check(app, &snapshot.reference)?;
+    keeper_reach::check(app, &snapshot.reference)?;
     check_can_restart(app, &space, space.placement.server).await?;
     check_with_home(app, &space).await?;
     // A space must not give up its files for a backup that does not open.
@@ -94,7 +94,7 @@ pub async fn restore_as(
 ) -> Result<Created, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     let snapshot = find(app, caller, &space, backup)?;
-    kept::check(app, &snapshot.reference)?;
+    keeper_reach::check(app, &snapshot.reference)?;
     let new = duplicate::request_like(app, caller, &space, name).await?;
     let work = newer_work::of(app, &space, &snapshot);
     let home = work.as_ref().and_then(|work| newer_work::home_for(app, caller, &space, work));
@@ -151,7 +151,7 @@ pub fn problem(app: &App, snapshot: &SnapshotRef, error: &volumes::Error) -> Pro
         };
         return Problem::new(Code::NotFound, format!("{error}: {hint}see `knot backup files`"));
     }
-    if let Err(problem) = kept::check(app, snapshot) {
+    if let Err(problem) = keeper_reach::check(app, snapshot) {
         return problem;
     }
     tracing::error!(%error, "reading a backup failed");

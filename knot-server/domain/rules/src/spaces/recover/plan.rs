@@ -33,7 +33,7 @@ use knot_server_state::{
 };
 
 use super::{already_there, stored_data, warnings, was_never_started};
-use crate::spaces::{former_owners, kept, place, start::template_deleted};
+use crate::spaces::{former_owners, keeper_reach, place, start::template_deleted};
 
 /// The recovery of one space.
 pub(crate) struct Plan {
@@ -159,7 +159,7 @@ impl<'a> Planner<'a> {
         let to = self.home(space, &template, memory, backup.as_ref())?;
         let files = self.files(space, &template, to, backup)?;
         if let Files::Backup(snapshot) = &files {
-            kept::check(self.app, &snapshot.reference)?;
+            keeper_reach::check(self.app, &snapshot.reference)?;
             self.check_owner(space, snapshot)?;
         }
         if let Some(home) = self.servers.iter_mut().find(|one| one.server == to) {
@@ -281,7 +281,8 @@ impl<'a> Planner<'a> {
 
     /// Returns the newest backup that can be had now, or else the newest of all.
     fn newest_backup(&self, space: &Doc<Space>) -> Option<Snapshot> {
-        let is_present = |one: &Snapshot| kept::absent_keeper(self.app, &one.reference).is_none();
+        let is_present =
+            |one: &Snapshot| keeper_reach::absent_keeper(self.app, &one.reference).is_none();
         let last = last_backup(&self.app.replica, space)?;
         if is_present(&last) {
             return Some(last);

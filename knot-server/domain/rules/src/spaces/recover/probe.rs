@@ -17,7 +17,7 @@ use knot_server_state::{
 };
 
 use super::{offers, plan::Plan};
-use crate::spaces::{backups, kept};
+use crate::spaces::{backups, keeper_reach};
 
 /// Checks the backups of one request.
 pub(super) struct Probe<'a> {
@@ -45,7 +45,7 @@ impl<'a> Probe<'a> {
         }
         // The new home makes the same choice, and tells the users.
         for earlier in catalogue::substitutes(&self.app.replica, snapshot) {
-            let is_usable = kept::check(self.app, &earlier.reference).is_ok();
+            let is_usable = keeper_reach::check(self.app, &earlier.reference).is_ok();
             if is_usable && self.finds(&earlier.reference).await? {
                 return Ok(());
             }

@@ -14,7 +14,7 @@ use knot_facts::{
 };
 use knot_server_state::app::{App, cluster::server_name};
 
-use crate::spaces::{former_owners, kept};
+use crate::spaces::{former_owners, keeper_reach};
 
 /// Returns a clause for each warning. None names a file, because not every reader may enter the space.
 pub(super) fn of(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Vec<String> {
@@ -31,7 +31,7 @@ pub(super) fn around(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Vec<
         warnings.push("the backup can have files that a former owner has deleted".to_owned());
     }
     let mut newer = all.iter().take_while(|one| one.reference != snapshot.reference);
-    if let Some(keeper) = newer.find_map(|one| kept::absent_keeper(app, &one.reference)) {
+    if let Some(keeper) = newer.find_map(|one| keeper_reach::absent_keeper(app, &one.reference)) {
         let keeper = server_name(app, keeper);
         warnings.push(format!("{keeper} has a newer backup, but does not answer"));
     }
@@ -44,7 +44,7 @@ pub(super) fn around(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Vec<
 /// Returns whether a space needs an image that no keeper would hand out now.
 fn lacks_image(app: &App, space: &Doc<Space>) -> bool {
     let mut held = all_held(&app.replica, space.id());
-    held.retain(|(server, _)| kept::serves(app, *server));
+    held.retain(|(server, _)| keeper_reach::serves(app, *server));
     let needed = Needed::of(&app.replica, space.id()).images;
     needed.iter().any(|item| !held.iter().any(|(_, other)| other == item))
 }
