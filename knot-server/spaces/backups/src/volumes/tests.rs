@@ -1,7 +1,7 @@
 //! Tests of repositories in a directory, with streams that no honest file system would produce.
 
 mod beside;
-mod kept;
+mod on_keepers;
 
 use std::{fs, process::Command};
 
