@@ -2,8 +2,7 @@
 //! way to the editor.
 //!
 //! A query travels as an [`Open::Connect`] to a path that no file can have. After [`Answer::Ready`](super::Answer)
-//! comes one frame with its result. Only agents that report [`answers_queries`](super::Report::answers_queries)
-//! know queries.
+//! comes one frame with its result.
 
 use std::collections::BTreeMap;
 

@@ -31,7 +31,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    bridge::{Bridge, Purpose, access_problem},
+    bridge::{self, Bridge, access_problem},
     spaces::respond,
     websocket::Upgrade,
 };
@@ -141,7 +141,7 @@ async fn connect(
     let target = Target::Tcp { host: "localhost".to_owned(), port };
     let opened = agent_stream::open_ready(&*app.reach, space.id(), &Open::Connect(target)).await;
     let agent_stream::Session { reader, writer, .. } = opened.map_err(access_problem)?;
-    let bridge = Bridge { app, caller, space: space.id(), purpose: Purpose::Tcp(port) };
+    let bridge = Bridge { app, caller, space: space.id(), purpose: bridge::Purpose::Tcp(port) };
     Ok(bridge.answer(upgrade, reader, writer))
 }
 
@@ -155,6 +155,6 @@ async fn datagrams(
     let space = sharing::find_space(&app, &caller, &key, port, true).await?;
     let opened = agent_stream::open_ready(&*app.reach, space.id(), &Open::Datagrams(port)).await;
     let agent_stream::Session { reader, writer, .. } = opened.map_err(access_problem)?;
-    let bridge = Bridge { app, caller, space: space.id(), purpose: Purpose::Udp(port) };
+    let bridge = Bridge { app, caller, space: space.id(), purpose: bridge::Purpose::Udp(port) };
     Ok(bridge.answer(upgrade, reader, writer))
 }
