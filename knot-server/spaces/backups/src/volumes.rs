@@ -14,11 +14,11 @@ mod feed;
 pub mod gaps;
 mod gate;
 mod inherited;
-mod kept;
 mod layers;
 pub mod lineage;
 pub mod newer_work;
 mod node;
+mod on_keepers;
 mod outbox;
 mod pipe;
 mod pruning;
@@ -94,7 +94,7 @@ pub struct Repositories {
     /// Held while the server's repository is created.
     creating: Arc<Mutex<()>>,
     keepers: Option<Access>,
-    locks: Arc<kept::AllLocks>,
+    locks: Arc<on_keepers::AllLocks>,
     /// The user whose share of the link new objects take.
     user: Option<Id<User>>,
     uploads: Arc<Uploads>,
