@@ -12,10 +12,10 @@ mod adjust;
 mod aside;
 mod base;
 mod boot;
+mod containers;
 mod earlier;
 pub(super) mod hold;
 mod job;
-mod kept;
 mod link;
 mod provide;
 mod root;
@@ -39,7 +39,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use uuid::Uuid;
 
-use self::kept::Kept;
+use self::containers::Kept;
 pub(super) use self::visit::Visit;
 use super::{
     Docker,

@@ -5,7 +5,7 @@ use knot_core::agent::workspace::digest;
 use knot_engine::Systems as _;
 use tracing::info;
 
-use super::kept::Kept;
+use super::containers::Kept;
 use crate::docker::{
     Docker,
     container::Container,

@@ -5,8 +5,8 @@ use uuid::Uuid;
 
 use super::{
     base::{Comparison, Form},
+    containers::halt,
     hold,
-    kept::halt,
 };
 use crate::docker::{Docker, engine::Client, image, volume};
 

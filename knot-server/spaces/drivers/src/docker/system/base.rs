@@ -5,9 +5,9 @@ use knot_engine::{Error, Fit, InstanceSpec, Progress, SystemSpec};
 use uuid::Uuid;
 
 use super::{
+    containers::Kept,
     hold::{self, layers},
     job::Source,
-    kept::Kept,
 };
 use crate::docker::{
     Docker, empty,

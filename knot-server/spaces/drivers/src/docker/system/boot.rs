@@ -11,7 +11,7 @@ use knot_core::agent::{
 use knot_engine::{Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError};
 use tracing::warn;
 
-use super::{MAX_REMEMBERED, kept::Kept, provide::Opened};
+use super::{MAX_REMEMBERED, containers::Kept, provide::Opened};
 use crate::docker::{
     Docker,
     agent::{AGENT_PATH, Source},

@@ -10,8 +10,8 @@ use tokio::sync::OwnedMutexGuard;
 use super::{
     adjust::Wanted,
     base::{self, Comparison, Form},
+    containers::{Kept, halt},
     hold::hold,
-    kept::{Kept, halt},
 };
 use crate::docker::{
     Docker,
