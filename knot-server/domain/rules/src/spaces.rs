@@ -7,7 +7,7 @@ pub mod duplicate;
 pub mod edit;
 mod former_archives;
 pub mod former_names;
-pub(crate) mod former_owners;
+pub mod former_owners;
 pub mod inside;
 mod keeper_reach;
 pub mod lasting;

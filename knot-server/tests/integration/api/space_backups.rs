@@ -247,6 +247,9 @@ async fn the_history_tells_whose_backups_release_0_2_has_written() {
         stored.give_to(&server, &space).await;
         owners::publish(&server.replica, id).await.unwrap();
         root.get(&files).await.ok();
+        let list = bert.get(&format!("{path}/backups")).await.ok();
+        let problems = if is_open { json!(["home/diary"]) } else { json!([]) };
+        assert_eq!(list["backups"][0]["problems"], problems);
         if is_open {
             bert.get(&files).await.ok();
             continue;

@@ -21,8 +21,8 @@ pub(crate) fn is_private(replica: &Replica, space: &Doc<Space>, snapshot: &Snaps
         && !has_exact_files(replica, space, snapshot)
 }
 
-/// Returns whether a backup is [private](is_private), and no caller has the right to use it.
-pub(crate) fn is_withheld(
+/// Returns whether a backup may have files that the owner was never given, and no caller has the right to use it.
+pub fn is_withheld(
     replica: &Replica,
     caller: Option<&Caller>,
     space: &Doc<Space>,

@@ -9,7 +9,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_facts::{backups::backlog, setbacks};
-use knot_server_rules::spaces::backups;
+use knot_server_rules::spaces::{backups, former_owners::is_withheld};
 use knot_server_state::{
     access::{
         Caller,
@@ -23,6 +23,10 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
     // Problems contain the names of files, and the output of commands.
     let may_enter = permissions::may(caller, space, SpaceAction::Enter);
     let backup = |snapshot: Snapshot| SpaceBackup {
+        problems: match may_enter && !is_withheld(&app.replica, Some(caller), space, &snapshot) {
+            true => snapshot.problems.clone(),
+            false => Vec::new(),
+        },
         size: snapshot.bytes(),
         complete: snapshot.is_complete(),
         keeper: keeper_of(&snapshot.reference).map(|keeper| server_name(app, keeper)),
@@ -32,7 +36,6 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
         reason: snapshot.reason.to_string(),
         files: snapshot.files,
         added: snapshot.added,
-        problems: if may_enter { snapshot.problems } else { Vec::new() },
     };
     let (replica, subject) = (&app.replica, model::SpaceBackups::subject(space.id()));
     let disabled = backups::why_disabled(app, space);
