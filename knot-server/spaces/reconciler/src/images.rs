@@ -3,9 +3,9 @@
 mod arrival;
 mod built;
 mod duty;
+mod from_keepers;
 mod holders;
 mod keep;
-mod kept;
 mod needs;
 mod prefetch;
 mod queue;
