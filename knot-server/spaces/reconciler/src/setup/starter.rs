@@ -1,7 +1,7 @@
 //! Starts the services of a space, each after those that it depends on.
 
-mod kept;
 mod restart;
+mod stored_start;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -183,7 +183,7 @@ impl Setup<'_> {
         starter.wait_for(&Dependencies { healthy, completed: Vec::new() }).await.ok();
         let ports = starter.ports();
         starter.directory.announce(&ports).await?;
-        kept::store(self.context, &starter);
+        stored_start::store(self.context, &starter);
         step.end(ports.len() == startup.services.len());
         Ok(())
     }

@@ -20,7 +20,7 @@ use tokio::sync::Mutex;
 use self::containers::describe_loss;
 use super::{
     Dependencies, Starter, Startup, State,
-    kept::{self, Reached},
+    stored_start::{self, Reached},
 };
 use crate::{
     context::{Context, given_secrets},
@@ -52,7 +52,7 @@ impl<'a> Restarter<'a> {
     }
 
     fn load(self) -> Option<(&'a dyn Services, Startup, Reached)> {
-        let (startup, reached) = kept::load(self.context, self.instance)?;
+        let (startup, reached) = stored_start::load(self.context, self.instance)?;
         Some((self.driver.services()?, startup, reached))
     }
 
@@ -193,7 +193,7 @@ impl<'a> Restarter<'a> {
             progress.line(&loss);
             reporter.update_service(name, |own| own.loss = Some(line(&loss, MAX_PROBLEM_LEN)));
         }
-        kept::store(context, &starter);
+        stored_start::store(context, &starter);
         if let Err(error) = announced {
             refuse(format!("the space has not learned its address: {error}; restart it again"));
         }
