@@ -39,7 +39,7 @@ use tokio::{
 use tracing::{Instrument as _, Span};
 use uuid::Uuid;
 
-use super::{Node, kept};
+use super::{Node, keeper};
 
 /// How long a server may take to send its query, or to answer one with a single frame.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -110,7 +110,7 @@ pub(super) async fn serve(
     mut streams: mpsc::Receiver<AppStream>,
     node: Node,
     spaces: HomeQueryServer,
-    keeper: kept::Answers,
+    keeper: keeper::Answers,
 ) {
     while let Some(stream) = streams.recv().await {
         let [logged, traced] = spans_of(&stream);
@@ -134,7 +134,7 @@ fn spans_of(AppStream { peer, origin, .. }: &AppStream) -> [Span; 2] {
     [span, query_span(&origin.request, &origin.trace)]
 }
 
-async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: kept::Answers) {
+async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: keeper::Answers) {
     let AppStream { peer, mut send, mut receive, .. } = stream;
     let query = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME);
     let Ok(Ok(Some(query))) = timeout(QUERY_TIMEOUT, query).await else { return };

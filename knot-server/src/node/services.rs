@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Error, Node, Stop, addresses, alarms, api_backend, backups, enabled_drivers, http::Listeners,
-    keeper_drills, kept, outside, peer_queries, storage, trials,
+    keeper, keeper_drills, outside, peer_queries, storage, trials,
 };
 use crate::routes;
 
@@ -47,7 +47,7 @@ impl Services {
         stop: &Stop,
     ) -> Result<Self, Error> {
         let Node { config, identity, replica, net, .. } = node;
-        kept::limits().map_err(Error::KeeperLimits)?;
+        keeper::limits().map_err(Error::KeeperLimits)?;
         let mut tasks = JoinSet::new();
         // A mirror may lack this server's last writes, so nothing that lasts may follow from it.
         let mut engines = Engines::new(Vec::new());
@@ -65,8 +65,8 @@ impl Services {
         let (spaces, app) = spaces_and_app(node, engines);
         if !replica.is_mirror() {
             tasks.spawn(knot_facts::migrations::owners::follow(replica.clone()));
-            tasks.spawn(kept::publish(node.clone(), app.backups.clone()));
-            tasks.spawn(kept::prune(node.clone(), app.backups.clone()));
+            tasks.spawn(keeper::publish(node.clone(), app.backups.clone()));
+            tasks.spawn(keeper::prune(node.clone(), app.backups.clone()));
             tasks.spawn(knot_server_rules::spaces::confined::lapsed::follow(app.clone()));
         }
 
@@ -80,7 +80,7 @@ impl Services {
         tasks.spawn(outside::check_providers(app.clone()));
         tasks.spawn(outside::check_traces(replica.clone()));
         if let Some(streams) = net.take_app_streams() {
-            let keeper = kept::Answers::new(&app.backups);
+            let keeper = keeper::Answers::new(&app.backups);
             tasks.spawn(peer_queries::serve(streams, node.clone(), spaces.query_server(), keeper));
         }
         let journals = spaces.query_server().journals().clone();
@@ -122,7 +122,7 @@ impl Services {
 pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_reconciler::Service, App) {
     let Node { config, identity, replica, net, .. } = node;
     // The start of the services has reported invalid limits.
-    let limits = kept::limits().unwrap_or_default();
+    let limits = keeper::limits().unwrap_or_default();
     let keeper = Keeper::new(replica.clone(), identity.server, &config.data, limits);
     let backups = Repositories::new(
         net.keyring().clone(),
@@ -131,7 +131,7 @@ pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_reconciler:
         config.data.join("backup-cache"),
     )
     .without_voided(identity)
-    .with_keepers(keeper, identity.restore, Arc::new(kept::Peers(net.clone())));
+    .with_keepers(keeper, identity.restore, Arc::new(keeper::Peers(net.clone())));
     let spaces = knot_reconciler::Service::start(
         config.spaces,
         &config.data,
