@@ -1,4 +1,4 @@
-//! The copies of a space that was created on both sides of a partition.
+//! Twins: the copies of a space that was created on both sides of a partition.
 //!
 //! Each copy has volumes that are named after its own placement. The larger placement wins, and the
 //! home of every other copy archives its files.

@@ -1,4 +1,4 @@
-//! The rules for spaces that are created twice, with one idempotency key on both sides of a partition.
+//! The rules for twins: spaces that are created twice, with one idempotency key on both sides of a partition.
 //!
 //! No server can rule that out, so each copy gets volumes of its own. One copy wins everywhere. Users
 //! see the others, and can continue with their files instead.

@@ -1,4 +1,4 @@
-//! The other copies of a space that was created on both sides of a partition.
+//! The twins of a space: its other copies, if it was created on both sides of a partition.
 
 use axum::{extract::State, http::StatusCode};
 use knot_api::{RestoreCopy, Space};

@@ -1,5 +1,5 @@
-//! The volumes of a space that was created on both sides of a partition. Each copy has its own on an
-//! engine, but both share one document.
+//! The volumes of twins: the copies of a space that was created on both sides of a partition. Each has
+//! its own on an engine, but both share one document.
 
 use knot_core::{
     id::{Author, Id},

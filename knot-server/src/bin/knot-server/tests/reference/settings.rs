@@ -31,7 +31,7 @@ const SECTIONS: [(&str, &str, &str); 15] = [
 /// The source files with constants for the variables that have no flag.
 const VARIABLES: [&str; 4] = [
     "knot-server/domain/monitoring/src/telemetry.rs",
-    "knot-server/src/node/kept.rs",
+    "knot-server/src/node/keeper.rs",
     "knot-server/src/node/probes/paths.rs",
     "knot-server/src/node/trials.rs",
 ];
