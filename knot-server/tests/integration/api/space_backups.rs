@@ -232,7 +232,7 @@ async fn the_history_tells_whose_backups_release_0_2_has_written() {
 
     // A takeover of the account begins an ownership of the same user.
     begin_ownership(&server, &space, 3, "anna").await;
-    owners::publish(&server.replica, id).await.unwrap();
+    owners::publish(&server.replica, id).await.map_err(|failure| failure.0).unwrap();
     anna.get(&files).await.ok();
 
     begin_ownership(&server, &space, 4, "bert").await;
@@ -245,7 +245,7 @@ async fn the_history_tells_whose_backups_release_0_2_has_written() {
     ] {
         (stored.snapshot.generation.term, stored.snapshot.time) = (term, Timestamp(time));
         stored.give_to(&server, &space).await;
-        owners::publish(&server.replica, id).await.unwrap();
+        owners::publish(&server.replica, id).await.map_err(|failure| failure.0).unwrap();
         root.get(&files).await.ok();
         let list = bert.get(&format!("{path}/backups")).await.ok();
         let problems = if is_open { json!(["home/diary"]) } else { json!([]) };
@@ -283,6 +283,9 @@ async fn a_backup_whose_owner_is_unknown_is_withheld() {
     let files = format!("/spaces/{space}/backups/{backup}/directory?path=home");
     bert.get(&files).await.problem("not_found");
     root.get(&files).await.ok();
-    owners::publish(&server.replica, space.parse().unwrap()).await.unwrap();
+    owners::publish(&server.replica, space.parse().unwrap())
+        .await
+        .map_err(|failure| failure.0)
+        .unwrap();
     bert.get(&files).await.ok();
 }
