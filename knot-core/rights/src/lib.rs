@@ -55,6 +55,7 @@ pub struct Rights {
     always: Permissions,
     /// Permissions from all roles.
     with_second_factor: Permissions,
+    /// The groups of which the user is a member.
     pub groups: BTreeSet<Id<Group>>,
 }
 

@@ -112,6 +112,7 @@ impl Permissions {
         Self(self.0 | other.0)
     }
 
+    /// Returns the permissions that `other` has too.
     #[must_use]
     pub fn limited_to(self, other: Self) -> Self {
         Self(self.0 & other.0)

@@ -152,10 +152,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns a function that adds a path to the error of a file.
     pub fn file(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| data::OpenError::File { path: path.to_owned(), source }.into()
     }
 
+    /// Wraps the error of a step, with its causes.
     pub fn step(error: impl std::error::Error) -> Self {
         Self::Step(knot_core::with_causes(&error))
     }

@@ -34,6 +34,7 @@ impl Host {
         Self::of_url(&format!("https://{address}"))
     }
 
+    /// Returns whether only the same machine can reach the host.
     pub fn is_loopback(&self) -> bool {
         match &self.0 {
             url::Host::Domain(name) => name == "localhost" || name.ends_with(".localhost"),

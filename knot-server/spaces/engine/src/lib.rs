@@ -499,6 +499,7 @@ impl Progress {
         Self::new(|_| ())
     }
 
+    /// Passes on one line.
     pub fn line(&self, text: impl AsRef<str>) {
         (self.lines)(text.as_ref());
     }

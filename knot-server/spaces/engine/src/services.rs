@@ -433,6 +433,7 @@ pub struct Neighbourhood {
 }
 
 impl Neighbourhood {
+    /// Creates one without routes, declared ports or sharers.
     pub fn new(services: Vec<Neighbour>, owners: BTreeMap<u16, String>) -> Self {
         let (routes, declared, sharers) = Default::default();
         Self { services, owners, routes, declared, sharers, withdrawn: Vec::new() }

@@ -79,6 +79,7 @@ pub enum Unsurveyed {
 #[derive(Clone, Debug)]
 pub struct DataFreshness {
     freshness: Arc<watch::Sender<Freshness>>,
+    /// What this server has not compared with its engines yet.
     pub unsurveyed: Arc<watch::Sender<Unsurveyed>>,
     directory: PathBuf,
     started: Instant,
@@ -157,6 +158,7 @@ impl DataFreshness {
         }
     }
 
+    /// Follows the changes of the freshness.
     pub fn watch(&self) -> watch::Receiver<Freshness> {
         self.freshness.subscribe()
     }

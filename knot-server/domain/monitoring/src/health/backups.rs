@@ -130,6 +130,7 @@ impl BackupHealth {
         self.drill.as_ref().filter(|_| !self.is_drill_stale())?.outcome.as_ref().ok()
     }
 
+    /// Returns what is wrong with the backups.
     pub fn findings(&self) -> Vec<Finding> {
         let store = self.errors.iter().map(|(server, error)| {
             warning(

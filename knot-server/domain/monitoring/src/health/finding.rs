@@ -41,10 +41,12 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// Returns whether it reports a server that cannot be reached.
     pub fn is_offline_server(&self) -> bool {
         self.key.starts_with(OFFLINE)
     }
 
+    /// Returns whether it reports a node of Nomad that does not answer.
     pub fn is_silent_node(&self) -> bool {
         self.key.starts_with(SILENT_NODE)
     }

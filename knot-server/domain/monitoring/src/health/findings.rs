@@ -81,6 +81,7 @@ impl ServerOverview {
         self.key_prefix() + check
     }
 
+    /// Returns what is wrong with this server.
     pub fn findings(&self) -> Vec<Finding> {
         let (name, network) = (&self.name, self.status.network.clone().unwrap_or_default());
         // Its record may be out of date, but each link would bring a newer one.
@@ -312,6 +313,7 @@ impl ServerOverview {
         findings
     }
 
+    /// Returns a sentence about the spaces that wait for this server.
     pub fn spaces_wait(&self) -> String {
         match self.space_count() {
             0 => "It has no spaces.".to_owned(),

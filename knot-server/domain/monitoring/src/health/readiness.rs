@@ -29,8 +29,10 @@ pub enum Check {
 }
 
 impl Check {
+    /// Every check.
     pub const ALL: [Self; 5] = [Self::Draining, Self::Data, Self::Store, Self::Disk, Self::Removed];
 
+    /// Returns the name under which programs see the check.
     pub fn name(self) -> &'static str {
         match self {
             Self::Draining => "draining",
@@ -103,6 +105,7 @@ impl fmt::Display for Fault {
 /// The results of all checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Readiness {
+    /// The checks that fail.
     pub faults: BTreeMap<Check, Fault>,
     /// Whether this server knows no other healthy member.
     pub is_last: bool,
@@ -126,6 +129,7 @@ impl Readiness {
         self.faults.is_empty()
     }
 
+    /// Returns the state in a few words.
     pub fn summary(&self) -> &'static str {
         match self.faults.values().next() {
             None => "ready",
@@ -150,10 +154,12 @@ impl From<Fault> for Health {
 }
 
 impl Health {
+    /// Returns the results of the last checks.
     pub fn readiness(&self) -> Readiness {
         self.readiness.lock().clone()
     }
 
+    /// Returns whether the server is handing over its work.
     pub fn is_draining(&self) -> bool {
         self.readiness.lock().faults.contains_key(&Check::Draining)
     }
@@ -163,6 +169,7 @@ impl Health {
         self.stall.lock().clone()
     }
 
+    /// Records the wait that prevents writes, or its end.
     pub fn set_stall(&self, new: Option<String>) {
         *self.stall.lock() = new;
     }
@@ -172,6 +179,7 @@ impl Health {
         *self.refuses_writes.borrow()
     }
 
+    /// Records whether writes fail instead of waiting for the end of a stall.
     pub fn set_refuses_writes(&self, new: bool) {
         self.refuses_writes.send_if_modified(|old| std::mem::replace(old, new) != new);
     }

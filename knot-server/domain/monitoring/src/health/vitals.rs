@@ -48,6 +48,7 @@ impl Vitals {
         Pulses::of(replica).lock().correct(server, published.map(|(_, vitals)| vitals))
     }
 
+    /// Shows these vitals to the other servers.
     pub async fn publish(&self, replica: &Replica) -> Result<(), EditError> {
         replica.publish_presence(subject(replica.me()), Some(self)).await
     }
@@ -68,10 +69,12 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// Measures the file system of a directory.
     pub fn of(dir: &Path) -> Option<Self> {
         Capacity::of(dir).map(Self::of_capacity)
     }
 
+    /// Converts a measurement.
     pub fn of_capacity(disk: Capacity) -> Self {
         Self { used: disk.used, free: disk.room() }
     }
@@ -86,6 +89,7 @@ impl Disk {
         self.free < 8 << 20
     }
 
+    /// Returns whether at least 95 % are in use.
     pub fn is_nearly_full(self) -> bool {
         self.percent() >= 95
     }

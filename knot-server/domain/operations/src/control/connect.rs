@@ -20,6 +20,7 @@ pub struct Connected {
 }
 
 impl Connected {
+    /// Records the member that has answered at an address, or why none has.
     pub fn new(address: String, member: Result<String, String>) -> Self {
         Self { address, member }
     }

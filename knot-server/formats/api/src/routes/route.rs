@@ -11,10 +11,15 @@ pub const PREFIX: &str = "/api/v1";
 /// An HTTP method that routes use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
+    /// Reads.
     Get,
+    /// Creates, or acts.
     Post,
+    /// Creates or replaces.
     Put,
+    /// Changes some fields.
     Patch,
+    /// Removes.
     Delete,
 }
 

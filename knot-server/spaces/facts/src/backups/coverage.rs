@@ -27,6 +27,7 @@ pub enum NotCovered {
 #[derive(Debug)]
 pub struct Coverage<'a> {
     pub(super) replica: &'a Replica,
+    /// Whether the cluster backs up spaces, in a store or on keepers.
     pub is_on: bool,
     /// Whether new backups go to keepers instead of a store.
     pub uses_keepers: bool,

@@ -84,6 +84,7 @@ impl Drop for Partial {
 }
 
 impl Archives {
+    /// Uses the archives in a directory.
     pub fn new(directory: PathBuf) -> Self {
         Self { directory: directory.into(), arriving: Arc::default() }
     }
