@@ -56,7 +56,7 @@ const DOMAIN: &str = "spaces.test";
 /// A server that serves ports, and a program. The template of anna's space `web` names the
 /// program's port `app`.
 struct Fixture {
-    server: std::sync::Arc<Server>,
+    server: Arc<Server>,
     /// Address of the pages, the API, and the ports with host names.
     address: SocketAddr,
     /// Address of the ports below paths.
@@ -76,7 +76,7 @@ impl Fixture {
 
     /// Starts it with a host for knot's pages, and a domain for the ports.
     async fn start_at(host: &str, domain: &str) -> Self {
-        let server = std::sync::Arc::new(start_server().await);
+        let server = Arc::new(start_server().await);
         let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (main, by_path, program) = (listen().await, listen().await, listen().await);
         let address_of = |listener: &TcpListener| listener.local_addr().unwrap();
