@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     repositories::{
-        scene::{APP, COMPOSE, DEVCONTAINER, Scene, assert_has},
+        scene::{COMPOSE, DEVCONTAINER, Scene, assert_has},
         site::Site,
     },
     three::docker::containers,
@@ -134,7 +134,7 @@ fn upgrade_containers(commit: &str, hidden: &str) {
 
 #[test]
 #[ignore = "needs .ci/build-release"]
-fn a_compose_space_of_31251c1_keeps_its_services_on_localhost() {
+fn a_compose_space_of_31251c1_keeps_its_services_on_localhost_until_a_rebuild() {
     let site = Site::docker_of_release(2, &program("31251c1", "knot-server"));
     let Some(mut scene) = Scene::new(site, DEVCONTAINER) else { return };
     let store = scene.registry.push_image("store", &[Layer::Base], json!({}));
@@ -157,28 +157,23 @@ fn a_compose_space_of_31251c1_keeps_its_services_on_localhost() {
     scene.knot(&format!("space stop {moved}"));
     replace(&mut scene.site_mut().cluster, 0..2);
 
-    for step in ["rebuild", "restart", "rebuild"] {
-        scene.knot(&format!("space {step} {rebuilt}"));
-        if step == "rebuild" {
-            scene.wait_until_saved(&rebuilt);
-        }
-        check(&scene, &rebuilt);
-    }
-    assert_has(scene.space(&rebuilt), &["its lower memory"]);
+    scene.knot(&format!("space restart {rebuilt}"));
+    check(&scene, &rebuilt);
     scene.knot(&format!("space copy {rebuilt} copy"));
     scene.knot("space start copy");
     check(&scene, "copy");
     scene.knot(&format!("space move {moved} --to beta"));
     scene.knot(&format!("space start {moved}"));
     scene.wait_until_running(&moved);
-    scene.knot(&format!("space rebuild {moved}"));
     check(&scene, &moved);
 
-    // A new space of the same repository has an address for each service.
-    scene.forge.commit(APP, &[(COMPOSE, &project.replace("never", "missing"))]);
-    let new = scene.create_saved();
-    eventually("the store", || scene.try_shell(&new, "wget -qO- store:3306/name").ok());
-    scene.try_shell(&new, "wget -qO- 127.0.0.1:3306/name").unwrap_err();
+    scene.shell(&rebuilt, &format!("sed -i s/never/missing/ {COMPOSE}"));
+    scene.knot(&format!("space rebuild {rebuilt}"));
+    let stored =
+        eventually("the store", || scene.try_shell(&rebuilt, "wget -qO- store:3306/name").ok());
+    assert_eq!(stored, "old\n");
+    scene.try_shell(&rebuilt, "wget -qO- 127.0.0.1:3306/name").unwrap_err();
+    assert_has(scene.space(&rebuilt), &["its former place on localhost", "its former limits"]);
 }
 
 #[test]
