@@ -96,7 +96,12 @@ fn a_refusal_that_arrives_after_a_new_link_does_not_count() {
             let identity = cluster.identity(1).unwrap();
             let (chain, any) =
                 (identity.chain(&identity.key), Arc::new(|_: &_| KeyStatus::Accepted));
-            let config = tls::server_config(&identity.key, chain.unwrap(), any, &[b"knot-peer/1", b"knot-probe/1"]);
+            let config = tls::server_config(
+                &identity.key,
+                chain.unwrap(),
+                any,
+                &[b"knot-peer/1", b"knot-probe/1"],
+            );
             let slow = endpoint(&cluster, 1, Some(config.unwrap()));
             let (net, address) = (cluster.net(0).unwrap(), slow.local_addr().unwrap().to_string());
             let mut refused_by = net.refused_by();

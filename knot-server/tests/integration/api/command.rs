@@ -9,7 +9,12 @@ use knot_core::{
     model::{ObservedState, SpaceStatus},
     wire::{self, MAX_AGENT_FRAME},
 };
-use tokio::{io::AsyncWriteExt as _, process::Command};
+use knot_lasting::{Budget, Link, Reply, Request, Stream};
+use tokio::{
+    io::{AsyncWriteExt as _, split},
+    process::Command,
+};
+use uuid::Uuid;
 
 use crate::api::fixture::{PASSWORD, Server, start_server, wait_until, within};
 
@@ -114,23 +119,26 @@ async fn the_knot_command_works_with_the_real_api() {
     assert!(started.errors.contains("web: "), "the progress has the name: {}", started.errors);
 
     let agent = async {
-        // An older agent cannot read the request for a lasting stream, so the server stands in.
-        let (_, mut older) = server.agents.next_session().await;
-        let first = within(wire::read_frame::<_, Open>(&mut older, MAX_AGENT_FRAME)).await;
-        let failed = FromAgent::Failed(first.unwrap_err().to_string());
-        wire::write_frame(&mut older, &failed, MAX_AGENT_FRAME).await.unwrap();
-        let (_, mut agent) = server.agents.next_session().await;
-        let open: Open =
-            within(wire::read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap().unwrap();
+        let (_, mut link) = server.agents.next_session().await;
+        let first = within(wire::read_frame(&mut link, MAX_AGENT_FRAME)).await.unwrap();
+        assert!(matches!(first, Some(Request::Begin { .. })), "{first:?}");
+        wire::write_frame(&mut link, &Reply::Attached(Uuid::new_v4()), MAX_AGENT_FRAME)
+            .await
+            .unwrap();
+        let (stream, mut reader, mut writer) = Stream::agent(&Budget::new(16 << 20));
+        let (from_server, to_server) = split(link);
+        tokio::spawn(stream.clone().carry(Link::new(from_server, to_server)));
+        let open = within(stream.opened()).await.unwrap();
         let mut input = Vec::new();
         while let Some(ToAgent::Stdin(data)) =
-            within(wire::read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap()
+            within(wire::read_frame(&mut reader, MAX_AGENT_FRAME)).await.unwrap()
         {
             input.extend_from_slice(&data);
         }
         for frame in [FromAgent::Stdout(Bytes::from(input)), FromAgent::Exit(Exit::Code(7))] {
-            wire::write_frame(&mut agent, &frame, MAX_AGENT_FRAME).await.unwrap();
+            wire::write_frame(&mut writer, &frame, MAX_AGENT_FRAME).await.unwrap();
         }
+        writer.finish();
         open
     };
     let arguments = ["space", "exec", "web", "--", "cat", "-"];

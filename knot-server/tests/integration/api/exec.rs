@@ -105,11 +105,10 @@ async fn a_command_in_a_service_counts_as_use_and_reaches_only_a_home_that_is_re
         socket.send(Message::text(OPEN_SHELL().to_string())).await.unwrap();
         (socket, server.agents.next_session().await.1)
     };
-    // An older home closes the stream.
-    let (mut socket, older) = home().await;
-    drop(older);
+    let (mut socket, closed) = home().await;
+    drop(closed);
     let last = last_message(&mut socket).await.to_string();
-    assert!(last.contains("in service db") && last.contains("upgrade"), "{last}");
+    assert!(last.contains("in service db") && last.contains("has closed the stream"), "{last}");
 
     let (mut socket, mut ready) = home().await;
     wire::write_frame(&mut ready, &agent::Answer::Ready, MAX_AGENT_FRAME).await.unwrap();
