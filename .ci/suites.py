@@ -18,6 +18,7 @@ class Test:
     name: str
     program: str
     directory: Path
+    is_in_each_run: bool
 
 
 @dataclass

@@ -22,6 +22,7 @@ pub(super) async fn user_names(admin: &Client) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "slow, in each run"]
 async fn all_checks_of_scim2_tester_pass() {
     let Some(python) = tool("bin/python") else { return };
     let server = start_server().await;

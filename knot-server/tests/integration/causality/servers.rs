@@ -20,6 +20,7 @@ pub(crate) fn create_web(cluster: &TestCluster) {
 }
 
 #[test]
+#[ignore = "slow, in each run"]
 fn a_user_starts_a_space_on_one_side_and_stops_it_on_the_other() {
     let cluster = TestCluster::start();
     cluster.apply(0, "name: shell\nplatform: local\n");
@@ -70,6 +71,7 @@ fn a_user_starts_a_space_on_one_side_and_stops_it_on_the_other() {
 }
 
 #[test]
+#[ignore = "slow, in each run"]
 fn slow_holders_are_counted() {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", port()));
     let cluster =
@@ -93,6 +95,7 @@ fn slow_holders_are_counted() {
 }
 
 #[test]
+#[ignore = "slow, in each run"]
 fn the_holder_was_restored_from_a_backup_and_lacks_the_change() {
     let mut cluster = TestCluster::start();
     create_web(&cluster);

@@ -65,6 +65,7 @@ impl Authority {
 }
 
 #[test]
+#[ignore = "slow, in each run"]
 fn https_uses_a_renewed_certificate_without_a_restart() {
     let curl = Command::new("curl").arg("--version").output().is_ok();
     if !have("curl", curl) {

@@ -69,6 +69,7 @@ fn private_and_short_keys_are_rejected_with_a_reason() {
 }
 
 #[test]
+#[ignore = "slow, in each run"]
 fn certificates_of_a_registered_ca_are_accepted() {
     let Some(client) = Client::start() else { return };
     let ca = client.keygen("authority", &["-t", "ed25519", "-C", "team"]);
@@ -155,6 +156,7 @@ fn a_space_can_be_reached_by_alternative_name_and_id() {
 }
 
 #[test]
+#[ignore = "slow, in each run"]
 fn unauthenticated_connections_are_limited_in_number_and_time() {
     let Some(client) = Client::start() else { return };
     let (host, port) = client.address(1);

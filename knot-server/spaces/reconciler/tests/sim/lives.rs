@@ -55,6 +55,7 @@ const SLOWNESS: u64 = 7;
 const RETENTION: Duration = Duration::from_secs(5);
 
 #[test]
+#[ignore = "slow, in each run"]
 fn generated_lives_keep_the_files_and_settle() {
     let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let (first, lives) = (number("KNOT_SIM_SEED"), number("KNOT_SIM_CASES"));

@@ -152,6 +152,7 @@ fn a_lost_volume_is_restored() {
 }
 
 #[test]
+#[ignore = "slow, in each run"]
 fn all_servers_are_restored() {
     let mut disaster = Disaster::prepare(3);
     disaster.cluster.lose_all();
