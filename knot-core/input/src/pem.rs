@@ -128,6 +128,8 @@ fn blocks(bytes: &[u8]) -> Result<Vec<Pem>, Invalid> {
     if let Some(block) = from_der(bytes) {
         return Ok(vec![block]);
     }
+    // MySQL ends the files that it creates with a zero byte.
+    let bytes = bytes.strip_suffix(&[0]).filter(|rest| rest.ends_with(b"-\n")).unwrap_or(bytes);
     from_pem(&text::decode(bytes).map_err(|error| Invalid(error.to_string()))?)
 }
 

@@ -73,6 +73,8 @@ proptest! {
         for bytes in encodings(&file) {
             prop_assert_eq!(&[pem::private_key(&bytes), pem::certificates(&bytes)], &clean);
         }
+        let of_mysql = format!("{}\0", clean[1].as_ref().unwrap());
+        prop_assert_eq!(&pem::certificates(of_mysql.as_bytes()), &clean[1]);
         prop_assert_eq!([pem::private_key(&key), pem::certificates(&certificate)], clean);
     }
 }
