@@ -118,3 +118,8 @@ pub mod tutorial {}
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// Lets the doctests run the programs of the last release's tutorial.
+#[cfg(doctest)]
+#[doc = include_str!("../../knot-server/tests/baseline/tutorial.md")]
+struct ReleasedTutorial;

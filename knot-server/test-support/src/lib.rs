@@ -39,8 +39,3 @@ pub mod terminal_user;
 pub mod tools;
 pub mod user;
 pub mod wait;
-
-/// The programs that the last release shows to those who embed knot-core.
-#[cfg(doctest)]
-#[doc = include_str!("../../tests/baseline/tutorial.md")]
-struct ReleasedTutorial;
