@@ -95,7 +95,7 @@ fn containers_and_systems_keep_running() {
 fn the_last_releases_command_runs_a_space() {
     let cluster = TestCluster::start_custom(1, |_, _| ());
     let knot = Knot::of(LAST, &cluster, format!("http://{}", cluster.http(0)));
-    knot.run("create web --template shell");
+    knot.run("create web --template shell --start");
     assert_eq!(knot.shell("web", "echo hello | tee file"), "hello\n");
     knot.run("space restart web");
     assert_eq!(knot.shell("web", "cat file"), "hello\n");
