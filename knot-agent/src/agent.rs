@@ -74,7 +74,6 @@ const EVENT_QUEUE_CAPACITY: usize = 16;
 
 /// The agent cannot run.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The async runtime or the signal handlers failed.
     #[error("cannot start the async runtime or handle signals: {0}")]

@@ -23,7 +23,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The agent could not register a key. It does not try again.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// Somebody has already used the enrolment secret.
     #[error(

@@ -26,7 +26,6 @@ const ENVIRONMENT_VARIABLE: &str = "KNOT_AGENT_ENVIRONMENT";
 
 /// The agent cannot start, because its environment is not one that a knot server created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The launch settings are missing.
     #[error(

@@ -55,7 +55,6 @@ const SERVER_NAME: &str = "knot";
 
 /// A link ended, or could not be established.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The agent's certificate could not be created.
     #[error(transparent)]

@@ -32,7 +32,6 @@ const PROMPT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The command was not started.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The program cannot be run.
     #[error(transparent)]

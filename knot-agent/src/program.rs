@@ -56,7 +56,6 @@ const NOLOGIN_SHELLS: &[&str] = &["nologin", "false"];
 
 /// The command cannot be run in this space. Nothing was started.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A login shell was requested, but the image has no shell.
     #[error("the image has no shell: specify a command, or use an image with /bin/sh")]

@@ -30,7 +30,6 @@ pub struct Shell {
 
 /// A script failed.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Error {
     /// It could not be started.
     Start(process::Error),

@@ -79,7 +79,6 @@ pub struct RepositoryOptions {
 
 /// The cluster could not be started. The servers that were started have been stopped again.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The number of servers is out of range.
     #[error("invalid --servers {0}: expected 1 to {MAX_SERVERS}")]

@@ -76,7 +76,6 @@ pub use setup::{
 
 /// The server could not be started, or cannot continue.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The data directory contains no readable identity.
     #[error("{}", data::members::advise(.0))]

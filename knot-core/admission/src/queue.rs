@@ -22,7 +22,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The reason why a request got no seat.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Rejection {
     /// Too many requests wait already.
     #[error("the queue is full")]

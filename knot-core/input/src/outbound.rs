@@ -36,7 +36,6 @@ pub fn install(outbound: Outbound) {
 
 /// The settings for connections to other systems. `Debug` shows no password.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Outbound {
     /// The proxy for the server and its spaces. It overrides the environment variables.
     pub proxy: Option<Proxy>,

@@ -18,7 +18,6 @@ pub(crate) const BOM: char = '\u{feff}';
 
 /// A text cannot be read. The caller adds the name of the file.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TextError {
     /// The system cannot read it.
     #[error(transparent)]

@@ -23,7 +23,6 @@ const NO_RESPONSE: &str = "the space does not respond";
 
 /// Why an attempt to resume has failed. Each variant contains the message for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Redial {
     /// A later attempt may succeed.
     Later(String),

@@ -32,7 +32,6 @@ pub(crate) const SILENT_TICKS: u64 = 3;
 
 /// Why a stream has ended early.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Interruption {
     /// Its user lacks a right, or has lost one.
     #[error("{0}")]

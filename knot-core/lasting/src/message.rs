@@ -15,7 +15,6 @@ pub const MAX_PATIENCE: Duration = Duration::from_secs(60 * 60);
 
 /// The first frame of a link, which a server sends to an agent in place of an [`Open`]. A [`Reply`] follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Request {
     /// Create a stream. Nothing runs until its [`Message::Open`] arrives.
     Begin {
@@ -37,7 +36,6 @@ pub enum Request {
 
 /// The user of a stream, and the right that servers have checked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Holder {
     /// The user, whose streams share their limits.
     pub user: Uuid,
@@ -58,7 +56,6 @@ impl Holder {
 
 /// An agent's reply to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Reply {
     /// The link carries the stream with this id. [`Message`]s follow.
     Attached(Uuid),
@@ -70,7 +67,6 @@ pub enum Reply {
 
 /// A frame after the [`Reply`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Message {
     /// The first frame of each end on each link. It also shows that the end is alive.
     Status(Status),
@@ -84,7 +80,6 @@ pub enum Message {
 
 /// A frame among the output of a command. Readers that do not know it skip it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Remark {
     /// The agent has killed a job with a time limit, at that limit or on signal 9. The last frame follows.
     Killed {},
@@ -93,7 +88,6 @@ pub enum Remark {
 /// An end's report on the pieces that it receives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Status {
     /// The position after its last piece.
     pub received: u64,

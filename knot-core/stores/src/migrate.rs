@@ -28,7 +28,6 @@ pub struct Migrated {
 
 /// A failed migration. The source still has all its data.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MigrateError {
     /// The target already has data. Nothing was copied.
     #[error("cannot migrate: the target is not empty; use an empty database")]

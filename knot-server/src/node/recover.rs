@@ -20,7 +20,6 @@ use knot_server_operations::{
 
 /// The server could not be recovered.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecoverError {
     /// The identity cannot be read or written.
     #[error("{}", data::members::advise(.0))]

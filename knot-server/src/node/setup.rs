@@ -45,7 +45,6 @@ const ADDRESS_RELEASE: (Duration, Duration) = (Duration::from_secs(10), Duration
 
 /// The cluster could not be created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InitError {
     /// The directory cannot be created.
     #[error("cannot create the data directory {dir}: {source}")]
@@ -87,7 +86,6 @@ pub enum InitError {
 
 /// The server could not join the cluster.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum JoinError {
     /// The data directory could not be prepared.
     #[error(transparent)]
@@ -110,7 +108,6 @@ pub enum JoinError {
 
 /// The choices for a new cluster as a whole.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
-#[non_exhaustive]
 pub struct ClusterOptions {
     /// Create the cluster without keepers; `knot keepers on` adds them later
     #[arg(long, env = "KNOT_NO_KEEPERS", value_parser = knot_input::keyword::boolean)]
@@ -119,7 +116,6 @@ pub struct ClusterOptions {
 
 /// What the operator of a newly created cluster needs to know.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct FirstServer {
     /// Password of the account `admin`.
     pub password: String,

@@ -7,7 +7,6 @@ use crate::{Invalid, address, keyword};
 
 /// The mirror of each registry: a host, and perhaps a path before the names of repositories.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Mirrors(BTreeMap<String, (String, String)>);
 
 impl Mirrors {

@@ -9,7 +9,6 @@ use crate::{Invalid, address, keyword};
 
 /// A list of domains, addresses and networks. `Display` writes it as programs expect it in `no_proxy`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NoProxy(Vec<Entry>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,7 +15,6 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 
 /// A proxy for HTTP and HTTPS. `Display` and `Debug` write its URL without the login.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Proxy {
     /// The address that the proxy listens on.
     pub address: HostPort,

@@ -19,7 +19,6 @@ const NO_PULL_REQUEST: &str =
 
 /// A repository, and the ref that its address has named.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Address {
     /// The repository.
     pub url: Url,

@@ -42,7 +42,6 @@ const DEFAULT_DRAIN_NOTICE: Duration = Duration::from_secs(15);
 
 /// The configuration is invalid. Each message names the file or the key.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The configuration file cannot be read.
     #[error("cannot read the configuration file {path}: {source}")]

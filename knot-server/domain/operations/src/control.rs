@@ -245,7 +245,6 @@ pub struct Status {
 
 /// A control request failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// No server is running on the data directory.
     #[error("no server is running on {}: start it with `{}`", .0.display(), crate::systemd::start_command(.0))]

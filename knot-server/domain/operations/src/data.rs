@@ -76,7 +76,6 @@ pub fn make_private(dir: &Path) -> io::Result<()> {
 
 /// A data directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OpenError {
     /// The directory belongs to another user, who could read and replace everything in it.
     #[error(

@@ -47,7 +47,6 @@ pub struct Operator<'a> {
 
 /// A restore or a drill has failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The backups cannot be read.
     #[error(transparent)]

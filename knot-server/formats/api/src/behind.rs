@@ -26,7 +26,6 @@ const STALLED_NOTICE: &str =
 
 /// Why a server lacks changes that a client has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum BehindReason {
     /// Their holder is reachable, but they have not arrived in time.
     Slow,

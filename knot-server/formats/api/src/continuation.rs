@@ -7,7 +7,6 @@ use crate::RecoverSpace;
 
 /// The place of a space's files, in addition to its home.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct SpaceFiles {
     /// The name of the server that keeps a copy; null if none does.
     pub keeper: Option<String>,
@@ -31,7 +30,6 @@ pub struct SpaceFiles {
 
 /// The offer to continue a space on another server, because neither it nor its home can be reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct Continuation {
     /// Whether the caller may accept it. If not, the space's owner may.
     pub allowed: bool,

@@ -19,7 +19,6 @@ const KNOWN_ARCHIVES: [(&str, &str, &str); 2] = [
 
 /// The editor that all spaces get.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct Editor {
     /// One release of code-server for each architecture; empty until an admin adds one.
     pub releases: Vec<EditorRelease>,
@@ -33,7 +32,6 @@ pub struct Editor {
 
 /// The release of code-server whose address and checksum are part of knot. No server fetches it unasked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct KnownEditor {
     /// Its version.
     pub version: String,
@@ -60,7 +58,6 @@ impl KnownEditor {
 
 /// A standalone release of code-server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct EditorRelease {
     /// The architecture of the machines that it runs on: `x86_64` or `aarch64`.
     pub architecture: String,
@@ -75,7 +72,6 @@ pub struct EditorRelease {
 /// The address of an archive with the editor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct FetchEditor {
     /// The address, which begins with `https://` or `http://`.
     pub url: String,

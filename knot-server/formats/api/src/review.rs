@@ -6,7 +6,6 @@ use utoipa::ToSchema;
 /// The work of a confined token in a space. The token or the space has chosen most strings: show them only as text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Review {
     /// The space's name.
     pub name: String,
@@ -45,7 +44,6 @@ pub struct Review {
 /// A pushed branch. Its names and commits come from the git gate and the git host, so the space cannot forge them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ProposedBranch {
     /// The repository's address.
     pub repository: String,
@@ -64,7 +62,6 @@ pub struct ProposedBranch {
 /// A diff, with all that it leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ReviewChanges {
     /// The base commit of the diff: for a branch, its merge base. Null if there is none.
     pub base: Option<String>,
@@ -105,7 +102,6 @@ impl ReviewChanges {
 /// An observation of a server or of the gate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ReviewEntry {
     /// The time, by the observer's clock.
     pub time: String,

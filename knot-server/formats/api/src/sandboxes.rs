@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 /// The limits of a confined token. It can only use the spaces that it creates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Confinement {
     /// The names or identifiers of the templates that it may create spaces from; at least one.
     pub templates: Vec<String>,
@@ -54,7 +53,6 @@ impl fmt::Display for Confinement {
 
 /// When knot deletes a space by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct Deadline {
     /// The time, by the home's clock. The home then stops the space, and deletes it after a grace period.
     pub at: String,
@@ -74,7 +72,6 @@ impl Deadline {
 /// A request to give a space more time to live. It has one of the two fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ExtendSpace {
     /// The number of seconds to add.
     #[serde(deserialize_with = "crate::spelling::seconds")]

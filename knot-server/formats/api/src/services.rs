@@ -9,7 +9,6 @@ use crate::ports::Port;
 
 /// The services of a space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct Services {
     /// The services of the newest start, sorted by name.
     pub services: Vec<Service>,
@@ -18,7 +17,6 @@ pub struct Services {
 /// A container that runs next to a space. A template or a Compose file declares it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Service {
     /// The name.
     pub name: String,
@@ -43,7 +41,6 @@ pub struct Service {
 /// The state of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ServiceState {
     /// Its space does not run.
     Stopped,
@@ -84,7 +81,6 @@ impl fmt::Display for ServiceState {
 /// A request to restart a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RestartService {
     /// Whether the service gets empty volumes. Their files are set aside, and other services with these volumes
     /// restart too.

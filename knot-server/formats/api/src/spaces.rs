@@ -293,7 +293,6 @@ impl Space {
 
 /// A part of the `cause` of a space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct Notice {
     /// The topic: `rebuild` for the systems and volumes of a space that has been rebuilt, and otherwise `volume`.
     pub topic: NoticeTopic,
@@ -304,7 +303,6 @@ pub struct Notice {
 /// The topic of a notice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum NoticeTopic {
     /// A reset system, or an unused, new or emptied volume, of a space that has been rebuilt.
     Rebuild,

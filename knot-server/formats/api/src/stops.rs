@@ -7,7 +7,6 @@ use crate::counted;
 
 /// The next stop of a running space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct NextStop {
     /// The time, by the home's clock.
     pub at: String,
@@ -20,7 +19,6 @@ pub struct NextStop {
 /// A request to postpone the next stop.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Postpone {
     /// By how many seconds; by default an hour, or as much as the template allows.
     pub seconds: Option<u32>,
@@ -29,7 +27,6 @@ pub struct Postpone {
 /// The work in a space's checkout that its git host lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Work {
     /// Whether the numbers are known. They are not without a repository, after a crash, or if the check has failed.
     pub known: bool,

@@ -8,7 +8,6 @@ use crate::size;
 /// The system of a space: its files outside volumes, if they outlast a stop.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SpaceSystem {
     /// The size of the files that differ from the images of the space and its services, in bytes. It is measured
     /// while the space runs, at least every ten minutes.
@@ -40,7 +39,6 @@ impl SpaceSystem {
 /// A request to copy a space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CopySpace {
     /// The name of the copy.
     pub name: String,
@@ -55,7 +53,6 @@ pub struct CopySpace {
 
 /// A restart or a rebuild that the home has refused, because the space could not start again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct RestartRefusal {
     /// The number of refusals in this generation. It tells a new refusal from an earlier one.
     pub number: u64,
@@ -65,7 +62,6 @@ pub struct RestartRefusal {
 
 /// The state of a copy that lacks the files of its original.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct Copying {
     /// Why the last attempt has failed; null while one is under way. A start of the copy tries again.
     pub failure: Option<String>,

@@ -120,7 +120,6 @@ pub struct ReattachVolume {
 
 /// The volume that gets the files of an unused one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ReattachVolumeTo {
     /// The name of a volume that the same space uses.
     pub to: String,

@@ -11,7 +11,6 @@ use crate::{
 
 /// The options of one container's binds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BindOptions {
     /// The targets that the container may only read.
     pub read_only: BTreeSet<String>,

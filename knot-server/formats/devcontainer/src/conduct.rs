@@ -6,7 +6,6 @@ use crate::{layer::Restart, recipe::Recipe};
 
 /// The settings of one container that decide when it runs, and what it may change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Conduct {
     /// The services that must be healthy first. They may have been left out.
     pub healthy: Vec<String>,

@@ -104,7 +104,6 @@ pub(crate) struct Dockerfiles {
 
 /// The result of [`Dockerfile::prepared`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Prepared {
     /// The build. It names attachments and the builds of other services by placeholders.
     pub build: Build,
@@ -135,7 +134,6 @@ impl Build {
 
 /// The settings of an image on which the instructions of a Dockerfile depend.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BaseImage {
     /// Its `USER`; empty for root.
     pub user: String,

@@ -8,7 +8,6 @@ use crate::{
 
 /// One image to pull or to build.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ImageStep {
     /// The service that describes the image; empty for the space's own. That service need not run.
     pub service: String,

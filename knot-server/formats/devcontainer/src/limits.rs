@@ -7,7 +7,6 @@ use crate::{
 
 /// The limits that a service asks for. They may exceed the template's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Limits {
     /// Its memory, in bytes.
     pub memory: Option<u64>,

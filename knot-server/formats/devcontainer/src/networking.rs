@@ -11,7 +11,6 @@ pub(crate) const DNS_PORT: u16 = 53;
 
 /// The place of one container in the network of its project.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Networking {
     /// The service whose address it has: itself, or the last one in its chain of `network_mode`. `None` without
     /// Compose, and in a recipe of 0.2.0 or earlier.

@@ -21,7 +21,6 @@ pub fn problem(text: &str) -> Option<Problem> {
 
 /// A mistake in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Problem {
     /// The place to correct.
     pub position: Position,

@@ -44,7 +44,6 @@ fn unpack(file: &'static [u8]) -> &'static [u8] {
 
 /// The CPU architecture of an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Architecture {
     /// Its name in Docker, Podman and Nomad, such as `arm64`.
     pub engine: &'static str,

@@ -35,7 +35,6 @@ pub(crate) use self::{
 
 /// How soon pruning must free room on a keeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Urgency {
     /// Unused data is marked, and a later pruning deletes it.
     Routine,

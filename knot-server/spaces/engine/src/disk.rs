@@ -74,7 +74,6 @@ pub trait Disk: Send + Sync {
 
 /// The used and the free part of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Capacity {
     /// The bytes in use.
     pub used: u64,

@@ -187,7 +187,6 @@ pub trait Images: Send + Sync {
 
 /// The settings of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ImageDetails {
     /// The engine's id.
     pub id: String,

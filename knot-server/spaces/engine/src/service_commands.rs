@@ -11,7 +11,6 @@ pub type CommandStream = (Pin<Box<dyn AsyncRead + Send>>, Pin<Box<dyn AsyncWrite
 
 /// Why no command can run in a service.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum NotEntered {
     /// The driver cannot run commands in services.
     #[error("the space's platform cannot do that; use Docker or Podman")]

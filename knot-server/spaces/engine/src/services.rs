@@ -390,7 +390,6 @@ impl Check {
 
 /// The cause of a failed health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FailedCheck {
     /// The check has run, and printed this. It may pass later.
     Output(String),
@@ -411,7 +410,6 @@ pub struct Service {
 
 /// The services with addresses of their own. The agent reads this as JSON.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Neighbourhood {
     /// The services, in the order of their start.
     pub services: Vec<Neighbour>,
@@ -442,7 +440,6 @@ impl Neighbourhood {
 
 /// A service with an address of its own.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Neighbour {
     /// Its name in the space.
     pub name: String,

@@ -86,7 +86,6 @@ pub trait Systems: Send + Sync {
 
 /// The disk for a second copy of a system's changes, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Room {
     /// The size of the copy, with a margin.
     pub needed: u64,
@@ -107,7 +106,6 @@ pub enum Aside {
 
 /// How a system relates to the image of a specification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fit {
     /// It is new, or based on that image.
     Current,

@@ -38,7 +38,6 @@ pub enum Verdict {
 
 /// The results of one trial.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Trial {
     /// Whether a container reaches its home.
     pub home: Verdict,

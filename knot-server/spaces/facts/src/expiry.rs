@@ -31,7 +31,6 @@ const MAX_GRACE: Duration = Duration::from_secs(15 * 60);
 
 /// The end of a space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Deadline {
     /// When the home began to count, by its clock.
     pub since: Timestamp,

@@ -19,7 +19,6 @@ pub type Sorted<T> = Query<Space, (Uuid, T)>;
 
 /// A group of live spaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Among {
     /// All spaces.
     All,

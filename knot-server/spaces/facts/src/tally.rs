@@ -26,7 +26,6 @@ use crate::{
 
 /// What spaces that are counted together have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Class {
     /// Their home.
     pub home: ServerId,
@@ -50,7 +49,6 @@ impl Class {
 
 /// The spaces of one owner and one template.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Owned {
     /// Their number.
     pub spaces: u64,

@@ -59,7 +59,6 @@ const MAX_BATCH_LEN: i64 = 2_000;
 
 /// The activity log failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The database file cannot be created.
     #[error("cannot open the activity log: {0}; check the data directory")]

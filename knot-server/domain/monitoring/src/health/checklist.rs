@@ -28,7 +28,6 @@ pub const TURN_ON_KEEPERS: &str = "Turn on keepers";
 
 /// A step of the set-up that is left to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Step {
     /// What to do, such as `Turn on TLS`.
     pub title: String,

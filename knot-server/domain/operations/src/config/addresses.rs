@@ -12,7 +12,6 @@ use super::Config;
 
 /// An address that does not work, or may not.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AddressFlaw {
     /// What is wrong, as a clause.
     pub what: String,
@@ -24,7 +23,6 @@ pub struct AddressFlaw {
 
 /// Who is affected by an [`AddressFlaw`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Extent {
     /// No connection can succeed.
     Total,

@@ -11,7 +11,6 @@ pub struct ConnectRequest {
 
 /// The outcome for one address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Connected {
     /// The address, as it was given.
     pub address: String,

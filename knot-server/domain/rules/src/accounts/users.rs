@@ -43,7 +43,6 @@ const MAX_AUTHOR_LEN: usize = 200;
 
 /// The user could not be created or changed. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The name is invalid.
     #[error(

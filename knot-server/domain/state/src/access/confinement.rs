@@ -17,7 +17,6 @@ use crate::{
 
 /// The token of a confined caller.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Confinement {
     /// Its document, with its limits.
     pub token: Doc<Token>,

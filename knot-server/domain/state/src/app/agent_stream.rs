@@ -138,7 +138,6 @@ pub trait AgentConnector: Send + Sync {
 
 /// Why no stream to an agent could be opened.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReachError {
     /// No generation of the space is running.
     #[error("the space is not running: start it first")]

@@ -28,7 +28,6 @@ const HASH_QUEUE_CAPACITY: usize = 64;
 
 /// Why a password could not be hashed or verified.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PasswordError {
     /// Too many sign-ins are waiting.
     #[error("too many sign-ins at once: try again in a few seconds")]

@@ -51,7 +51,6 @@ pub struct NewToken {
 
 /// No API token could be created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TokenError {
     /// This server cannot sign it.
     #[error(transparent)]

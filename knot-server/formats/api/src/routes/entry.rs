@@ -47,7 +47,6 @@ pub(super) const fn count_parameters(path: &str) -> usize {
 
 /// A route with `N` parameters in its path. A request with another number does not compile.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Entry<const N: usize> {
     /// The facts.
     pub route: &'static Route,
@@ -62,7 +61,6 @@ impl<const N: usize> Entry<N> {
 
 /// A route with values for its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Target {
     /// The facts.
     pub route: &'static Route,

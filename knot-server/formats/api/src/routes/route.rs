@@ -86,7 +86,6 @@ pub trait List: Serialize {
 
 /// A method and a path, with the facts about their requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Route {
     /// The method.
     pub method: Method,

@@ -16,7 +16,6 @@ routes! {
 /// A client's message about an SSH connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "type", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum SshRequest {
     /// Wait until the space can be entered, and start it if its template allows that.
     Enter {
@@ -30,7 +29,6 @@ pub enum SshRequest {
 /// A server's message about an SSH connection. Ignore unknown ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "type", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum SshEvent {
     /// The first message, if the login name refers to a space.
     Found {

@@ -51,7 +51,6 @@ git submodule -q update --init --recursive --depth 1
 
 /// An image with files that a build copies. Build it first, and give its id to [`Build::replace_image`](crate::Build::replace_image).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Attachment {
     /// The placeholder of the image.
     pub name: String,

@@ -6,7 +6,6 @@ use crate::{image::ImageName, variables::Variables};
 
 /// Additions to each stage of a Dockerfile. By default there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Preparation {
     /// Arguments that engines give to each `RUN` by themselves, such as `HTTP_PROXY`.
     ///

@@ -19,7 +19,6 @@ const MIN_HUGE: u64 = 32 << 20;
 
 /// The size of an object, or of all that one backup sends. Neither waits for one of a much larger size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum SizeClass {
     /// Below 256 KiB, which waits for nothing.
     Small,

@@ -43,7 +43,6 @@ impl Published for Sharing {
 
 /// One server's regular reading of its peers' objects.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Check {
     /// The objects that it has last tried to read, and when to repeat that.
     last: Option<(BTreeMap<ServerId, String>, Instant)>,

@@ -24,7 +24,6 @@ pub struct Allowance(Arc<Shared>);
 
 /// A backup's use of its [`Allowance`]. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Spent {
     /// The size of the objects that it has sent.
     pub sent: u64,

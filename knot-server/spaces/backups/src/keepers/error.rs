@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// The reason why a keeper has not carried out a request. It prints as the rest of a sentence about the keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
 pub enum Fault {
     /// No complete reply has arrived in time.
     #[error("does not respond")]
@@ -62,7 +61,6 @@ impl Fault {
 
 /// A repository on a keeper cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A request has failed.
     #[error("the keeper {name} {fault}; {}", .fault.remedy())]

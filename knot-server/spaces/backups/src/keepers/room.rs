@@ -11,7 +11,6 @@ pub(super) const SMALL_BACKUP: u64 = 64 << 10;
 
 /// The disk space that a server offers to the copies of others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Limits {
     /// The bytes that stay free. By default a tenth of the file system, from 1 to 5 GiB.
     pub reserve: Option<u64>,

@@ -13,7 +13,6 @@ use crate::settings::Error;
 
 /// The place of new backups of spaces. Copies on keepers stay readable in each mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Mode {
     /// Nowhere: the cluster was upgraded, and no admin has decided.
     Undecided,

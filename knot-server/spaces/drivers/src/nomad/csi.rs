@@ -17,7 +17,6 @@ const MIN_HIDDEN_LEN: usize = 8;
 
 /// The settings for the volumes of one CSI plugin.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Csi {
     /// The plugin's parameters for new volumes.
     pub parameters: BTreeMap<String, String>,

@@ -21,7 +21,6 @@ use crate::{indexes::volumes_of, retained_home::RetainedHome};
 
 /// The files of a deleted space that a server has yet to record as those of the undeleted one.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Inheritance {
     /// The last id under which the server has recorded the files.
     pub from: Id<Space>,

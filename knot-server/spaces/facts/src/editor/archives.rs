@@ -38,7 +38,6 @@ const TRANSFER_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// An archive could not be stored.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// Its source has failed.
     #[error("the archive did not arrive: {0}")]

@@ -15,7 +15,6 @@ const MAX_MANIFEST: u64 = 1 << 20;
 
 /// The facts about a release.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Contents {
     /// The version of code-server.
     pub version: String,

@@ -23,7 +23,6 @@ pub const UNCONFIRMED: &str = "copied";
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Kind {
     /// The first commit that a server has seen in the checkout.
     Base,
@@ -54,7 +53,6 @@ pub enum Kind {
 /// An observation about a confined space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Line {
     /// Connects the lines of one command, and identifies the report of a gate.
     pub id: Uuid,

@@ -5,7 +5,6 @@ use serde::Serialize;
 /// An invalid template file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{detail}")]
-#[non_exhaustive]
 pub struct InvalidFile {
     /// What is wrong, and where.
     pub detail: String,

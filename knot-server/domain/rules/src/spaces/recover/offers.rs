@@ -26,7 +26,6 @@ use crate::spaces::former_owners;
 
 /// A recovery that knot proposes for a space that cannot be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Offer {
     /// The home that does not answer.
     pub from: ServerId,
