@@ -22,7 +22,7 @@ use super::{
     error::Error,
     handle::Net,
     identity::Identity,
-    join::ReusableToken,
+    join::{Gate, ReusableToken},
     key_registry::KeyRegistry,
     links::PeerLinks,
     maintenance,
@@ -78,6 +78,22 @@ impl Service {
         Self::start_with(identity, replica, socket.into(), Scheduler::default())
     }
 
+    /// Like [`Service::start`], but an invitation admits its holder only if the gate agrees.
+    ///
+    /// # Errors
+    /// The endpoint could not be created.
+    pub fn start_with_gate(
+        identity: Arc<Identity>,
+        replica: Replica,
+        socket: impl Into<Socket>,
+        gate: Arc<dyn Gate>,
+    ) -> Result<Self, Error> {
+        let (agents, scheduler) = (replica.schema().declares::<Space>(), Scheduler::default());
+        let (net, tasks) =
+            Self::prepare(identity, replica, socket.into(), scheduler, agents, Some(gate))?;
+        Ok(Self { net, tasks: tasks() })
+    }
+
     /// Like [`Service::start`], with a scheduler for the network's tasks.
     pub(crate) fn start_with(
         identity: Arc<Identity>,
@@ -86,7 +102,7 @@ impl Service {
         scheduler: Scheduler,
     ) -> Result<Self, Error> {
         let agents = replica.schema().declares::<Space>();
-        let (net, tasks) = Self::prepare(identity, replica, socket, scheduler, agents)?;
+        let (net, tasks) = Self::prepare(identity, replica, socket, scheduler, agents, None)?;
         Ok(Self { net, tasks: tasks() })
     }
 
@@ -97,7 +113,7 @@ impl Service {
         socket: UdpSocket,
     ) -> Result<Self, Error> {
         let (net, tasks) =
-            Self::prepare(identity, replica, socket.into(), Scheduler::default(), false)?;
+            Self::prepare(identity, replica, socket.into(), Scheduler::default(), false, None)?;
         Ok(Self { net, tasks: tasks() })
     }
 
@@ -109,7 +125,7 @@ impl Service {
     pub fn isolated(identity: Arc<Identity>, replica: Replica) -> Result<Self, Error> {
         let socket = bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
         let (net, _) =
-            Self::prepare(identity, replica, socket.into(), Scheduler::default(), false)?;
+            Self::prepare(identity, replica, socket.into(), Scheduler::default(), false, None)?;
         Ok(Self { net, tasks: JoinSet::new() })
     }
 
@@ -120,6 +136,7 @@ impl Service {
         socket: Socket,
         scheduler: Scheduler,
         accepts_agents: bool,
+        gate: Option<Arc<dyn Gate>>,
     ) -> Result<(Net, impl FnOnce() -> JoinSet<()>), Error> {
         if replica.schema().knows(Server::KIND) && !replica.schema().declares::<Server>() {
             return Err(Error::ReservedKind);
@@ -154,6 +171,7 @@ impl Service {
             own_keys,
             keyring,
             key_registry,
+            gate,
             strangers,
             links,
             agents,

@@ -18,6 +18,7 @@ use super::{
     app_streams::{AppStream, AppStreams},
     enrol::Enrolling,
     identity::Identity,
+    join::Gate,
     key_registry::KeyRegistry,
     links::PeerLinks,
     observers::Observers,
@@ -69,6 +70,7 @@ pub(super) struct Shared {
     pub(super) own_keys: Arc<OwnKeys>,
     pub(super) keyring: Keyring,
     pub(super) key_registry: Arc<KeyRegistry>,
+    pub(super) gate: Option<Arc<dyn Gate>>,
     pub(super) strangers: Arc<Strangers>,
     pub(super) links: PeerLinks,
     /// Held while a connection is reported to SWIM and the replica, so that a replaced one never comes last.

@@ -1,6 +1,6 @@
 //! The side of a member: writes the document of a joining server, and sends it what it needs to start.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 
@@ -35,7 +35,8 @@ pub(in crate::net) async fn admit(shared: &Shared, connection: &Accepted, right:
         let (mut send, mut receive) = connection.accept_bi().await.ok()?;
         let request: Request =
             wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await.ok()??;
-        let reply = match complete_invitation(shared, right, request).await {
+        let from = connection.remote_address();
+        let reply = match complete_invitation(shared, right, request, from).await {
             Ok(admission) => Reply::Admitted(Box::new(admission)),
             Err(message) => Reply::Refused(message),
         };
@@ -60,6 +61,7 @@ async fn complete_invitation(
     shared: &Shared,
     right: Right,
     request: Request,
+    from: SocketAddr,
 ) -> Result<Admission, String> {
     let Request { key, sealing, mut server_info, replaces } = request;
     let (id, replaced) = match (right, replaces) {
@@ -76,10 +78,17 @@ async fn complete_invitation(
         server_info.name = id.to_string();
     }
     let replica = &shared.replica;
+    let id = Id::<Server>::from_uuid(id.0);
+    // A member that repeats its request has passed the gate already.
+    let is_new = replica.get(id).is_none_or(|server| server.key.is_none());
+    let gate = shared.gate.as_ref().filter(|_| is_new);
+    if let (Some(gate), Right::Invitation(_)) = (gate, right) {
+        gate.check(id).await?;
+    }
     let name_taken = replica
         .list::<Server>()
         .into_iter()
-        .filter(|server| server.id().uuid() != id.0 && !replaced.contains(&server.id()))
+        .filter(|server| server.id() != id && !replaced.contains(&server.id()))
         .any(|server| server.key.is_some() && server.name == server_info.name);
     if name_taken {
         return Err(format!(
@@ -88,7 +97,6 @@ async fn complete_invitation(
         ));
     }
     let author = Author::Server(shared.identity.server);
-    let id = Id::<Server>::from_uuid(id.0);
     let name = server_info.name.clone();
     let mut batch = Batch::new(author);
     if let Right::Reusable(token) = right {
@@ -121,6 +129,9 @@ async fn complete_invitation(
     })?;
     let committed = writes.get(id).ok_or("the server's document was not written")?;
     tracing::info!(server = name, id = %id, ?replaced, "server joined");
+    if let Some(gate) = gate {
+        gate.admitted(id, from).await;
+    }
     let shared_keys = shared.keyring.wrap_for_members(author).await;
     let mut token = shared_keys.map_err(|error| error.to_string())?;
     wait_for_second_copy(replica, &committed, &token).await;

@@ -1,0 +1,16 @@
+//! The part that a program takes in the joins that its server admits.
+
+use std::net::SocketAddr;
+
+use futures_core::future::BoxFuture;
+
+use crate::{id::Id, model::Server};
+
+/// A program's own conditions for invitations. See [`Service::start_with_gate`](crate::net::Service::start_with_gate).
+pub trait Gate: Send + Sync {
+    /// Decides whether an unused invitation may be used now. The error is the message for its holder.
+    fn check(&self, invitation: Id<Server>) -> BoxFuture<'_, Result<(), String>>;
+
+    /// Learns that a server has joined from this address. Its reply waits for this.
+    fn admitted(&self, server: Id<Server>, from: SocketAddr) -> BoxFuture<'_, ()>;
+}
