@@ -105,6 +105,10 @@ pub struct Snapshot {
     /// Whether the writer knew of such a recovery, and has compared the files. Releases up to 0.3 do not record it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compared: bool,
+    /// The [shares](Space::numbered_shares) that the writer knew before it read the first file. Backups of archives, and
+    /// those of releases up to 0.4, have none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub guests: BTreeMap<Id<User>, u64>,
 }
 
 /// The missing parts of a [`Snapshot`]. Paths begin with that of a tree, and need not be UTF-8.

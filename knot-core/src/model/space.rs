@@ -3,6 +3,7 @@
 mod basis;
 mod consent;
 mod files;
+mod guests;
 mod notices;
 mod recoveries;
 mod remedy;
@@ -23,6 +24,7 @@ pub use self::{
     basis::StartBasis,
     consent::Consent,
     files::{FilesStatus, Fill, Incoming, Source, Stage, Tree},
+    guests::PortGuest,
     notices::{
         CauseKind, NoticeLifetime, NoticeTopic, SetupProblem, SetupProblemKind, SpaceNotice,
     },
@@ -61,6 +63,8 @@ string_enum! {
         /// Users of the space.
         #[default]
         Owner = "owner",
+        /// Users of the space, and the [guests of the port](Space::guests_of_port).
+        Named = "named",
         /// All users of the cluster.
         SignedIn = "signed-in",
         /// Everyone, without signing in.
@@ -266,7 +270,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 19) {
+    pub struct Space("space", 20) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -366,6 +370,11 @@ crate::entity! {
         port_services: Map<String, String>,
         /// The space whose backup this one began with. Releases up to 0.3 record none.
         restored_from: Field<Option<Id<Space>>>,
+        /// How often the space has been shared with each user. It tells a share from an earlier one.
+        share_numbers: Map<Id<User>, u64> [LargestWins],
+        /// The users who may open one port, each with the ownership under which it was shared. They count only while
+        /// `port_access` says so.
+        port_guests: Map<PortGuest, Ownership> [RemovalWins],
     }
 }
 
@@ -405,7 +414,10 @@ impl Space {
     /// Returns the visitors who may open a port over HTTP.
     pub fn access_to_port(&self, port: &str) -> PortAccess {
         let granted = self.port_access.get(port).filter(|grant| grant.ownership == self.ownership);
-        granted.map(|grant| grant.access).unwrap_or_default()
+        match granted.map(|grant| grant.access).unwrap_or_default() {
+            PortAccess::Named if self.named_for_port(port).next().is_none() => PortAccess::Owner,
+            access => access,
+        }
     }
 
     /// Returns the requested move, unless it was carried out or ended.

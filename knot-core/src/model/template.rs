@@ -52,7 +52,7 @@ pub const BACKUP_RULES: [&str; 4] = ["last", "days", "weeks", "months"];
 entity_with_overwrite! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 14) {
+    pub struct Template("template", 15) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -203,6 +203,8 @@ entity_with_overwrite! {
         outgoing_limited: Field<bool>,
         /// The hosts that the spaces may connect to.
         outgoing: Set<String> [RemovalWins],
+        /// The ports that only the users of a space can open, whatever its owner shares.
+        private_ports: Set<u16>,
     }
 }
 
@@ -256,7 +258,7 @@ impl Template {
             start_on_visit: _, needs: _, backup_disabled: _, backup_interval: _, backup_keep: _,
             backup_before: _, backup_after: _, icon: _, readme: _, comments: _, startup_timeout: _,
             shm_size: _, known_hosts: _, max_postponement: _, max_ttl: _, delete_after: _,
-            keepers_disabled: _,
+            keepers_disabled: _, private_ports: _,
         } = self;
         let all = [
             ("allow_docker", *allow_docker),
@@ -314,7 +316,7 @@ impl Template {
             schedule_starts: _, max_uptime: _, agent_links: _, start_on_connect: _,
             start_on_visit: _, needs: _, backup_disabled: _, backup_interval: _, backup_keep: _,
             backup_before: _, backup_after: _, icon: _, readme: _, comments: _, max_postponement: _,
-            max_ttl: _, delete_after: _, keepers_disabled: _,
+            max_ttl: _, delete_after: _, keepers_disabled: _, private_ports: _,
         } = self;
         let mut hash = ConfigHasher(Sha256::new());
         let texts = [

@@ -71,6 +71,7 @@ pub fn requests(template: &Template) -> Vec<Request<'_>> {
         // A volume of any kind is a new one, which belongs to the space.
         volumes: _, volume_kinds: _,
         // These ask nothing of the host.
+        private_ports: _,
         name: _, description: _, retired: _, image: _, registry_user: _, command: _, environment: _,
         any_port: _, volume_sizes: _, volume_keeps: _, memory: _, millicpus: _, max_processes: _,
         parameters: _, startup_script: _, shutdown_script: _, groups: _, everybody: _, zones: _,
