@@ -270,7 +270,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 20) {
+    pub struct Space("space", 21) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -375,6 +375,8 @@ crate::entity! {
         /// The users who may open one port, each with the ownership under which it was shared. They count only while
         /// `port_access` says so.
         port_guests: Map<PortGuest, Ownership> [RemovalWins],
+        /// The address that the repository had when an owner last consented in so many words; empty for none.
+        trusted_repository: Field<String>,
     }
 }
 

@@ -52,7 +52,7 @@ pub const BACKUP_RULES: [&str; 4] = ["last", "days", "weeks", "months"];
 entity_with_overwrite! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 15) {
+    pub struct Template("template", 16) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -205,6 +205,9 @@ entity_with_overwrite! {
         outgoing: Set<String> [RemovalWins],
         /// The ports that only the users of a space can open, whatever its owner shares.
         private_ports: Set<u16>,
+        /// `Some(true)` if the file says `outgoing: any`, without which confined tokens need a limit. Never false, so
+        /// that a removal wins.
+        outgoing_any: Field<Option<bool>> [RemovalWins],
     }
 }
 

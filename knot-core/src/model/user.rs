@@ -28,7 +28,7 @@ use crate::{
 
 crate::entity! {
     /// A user account.
-    pub struct User("user", 12) {
+    pub struct User("user", 13) {
         /// The name for signing in.
         name: Field<String>,
         /// The identity provider that the account belongs to; `None` if admins manage it.
@@ -86,6 +86,8 @@ crate::entity! {
         dotfiles_after: Map<Basis, String>,
         /// Whether the provider has left out the user's groups at the last sign-in, as too many.
         groups_unknown: Field<bool>,
+        /// When the identity provider last signed the user in, to within a day; zero if that is unknown.
+        provider_sign_in: Field<Timestamp> [LargestWins],
     }
 }
 

@@ -81,7 +81,7 @@ pub fn requests(template: &Template) -> Vec<Request<'_>> {
         backup_interval: _, backup_keep: _, backup_before: _, backup_after: _, icon: _, readme: _,
         comments: _, startup_timeout: _, pull: _, shm_size: _, entrypoint: _, known_hosts: _,
         persist: _, max_postponement: _, max_ttl: _, delete_after: _, outgoing_limited: _,
-        outgoing: _, keepers_disabled: _,
+        outgoing: _, keepers_disabled: _, outgoing_any: _,
     } = template;
     // No part of a service is a power of its own. A new part must be decided here.
     #[rustfmt::skip]
