@@ -20,12 +20,18 @@ pub enum Principal {
     User(Id<User>),
     /// A confined token, even after it has ended: its files remain until the owner takes the space over.
     Token(Id<Token>),
+    /// The space itself, while it is [apart](Space::is_apart).
+    Space(Id<Space>),
 }
 
 impl Principal {
     /// Returns the principal of a space.
-    pub fn of(space: &Space) -> Self {
-        space.confined_to.map_or(Self::User(space.owner()), Self::Token)
+    pub fn of(space: &Doc<Space>) -> Self {
+        match space.confined_to {
+            Some(token) => Self::Token(token),
+            None if space.is_apart() => Self::Space(space.id()),
+            None => Self::User(space.owner()),
+        }
     }
 
     /// Returns the key of what all spaces of the principal share on an engine: a network, and built images.
@@ -33,18 +39,27 @@ impl Principal {
         match self {
             Self::User(user) => user.uuid(),
             Self::Token(token) => token.uuid(),
+            Self::Space(space) => space.uuid(),
         }
     }
 }
 
-/// Returns whether the programs and pages of `from` may use the ports and files of `to`, without a share.
+/// Returns whether the programs and pages of `from` may use the ports of `to`, although nobody has asked for that.
 ///
-/// A user's own spaces reach all spaces of that user. Those of a token reach only each other.
-pub fn reaches(from: &Space, to: &Space) -> bool {
+/// A user's own spaces reach all spaces of that user. Those of another principal reach only each other.
+pub fn reaches(from: &Doc<Space>, to: &Doc<Space>) -> bool {
     match Principal::of(from) {
         Principal::User(user) => user == to.owner(),
-        token @ Principal::Token(_) => token == Principal::of(to) && from.owner() == to.owner(),
+        other @ (Principal::Token(_) | Principal::Space(_)) => {
+            other == Principal::of(to) && from.owner() == to.owner()
+        }
     }
+}
+
+/// Returns whether a forward or a copy may give a space a port or the files of `source`, without a share.
+pub fn may_draw_on(space: &Space, source: &Space) -> bool {
+    space.owner() == source.owner()
+        && space.confined_to.is_none_or(|token| source.confined_to == Some(token))
 }
 
 /// Whether the token of a confined space still acts there.

@@ -270,7 +270,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 21) {
+    pub struct Space("space", 22) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -377,6 +377,8 @@ crate::entity! {
         port_guests: Map<PortGuest, Ownership> [RemovalWins],
         /// The address that the repository had when an owner last consented in so many words; empty for none.
         trusted_repository: Field<String>,
+        /// Whether the space, or the one that its files come from, has been shared. Read it with [`Space::is_apart`].
+        had_guests: Field<bool> [LargestWins],
     }
 }
 

@@ -73,6 +73,7 @@ impl Services {
         tasks.spawn(addresses::watch(node.clone()));
         tasks.spawn(knot_server_rules::spaces::order::follow(replica.clone()));
         tasks.spawn(knot_facts::secrets::remove_ended_consents(replica.clone()));
+        tasks.spawn(knot_facts::migrations::guests::follow(replica.clone()));
         tasks.spawn(knot_server_rules::review::sweep());
         tasks.spawn(storage::keep_reserve(node.clone()));
         tasks.spawn(alarms::run(node.clone()));

@@ -57,6 +57,12 @@ impl Space {
                 && self.shared_with().all(|user| consent.shared_with.contains(&user))
         })
     }
+
+    /// Returns whether the space is or was shared, and its owner has not consented since. A guest may have left a
+    /// program behind, so the space gets nothing that belongs to its owner, and cannot reach the owner's other spaces.
+    pub fn is_apart(&self) -> bool {
+        (self.had_guests || !self.shares.is_empty()) && self.valid_consent().is_none()
+    }
 }
 
 #[cfg(test)]

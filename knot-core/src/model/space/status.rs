@@ -124,6 +124,10 @@ pub struct SpaceStatus {
     /// How often the home has refused to restart the newest generation. A notice has the last reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_restarts: Option<u64>,
+    /// Whether the newest generation has neither secret values of its owner nor the owner's network, so that guests
+    /// may enter it without the owner's consent. Releases up to 0.4 do not write it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fits_guests: bool,
 }
 
 /// The times from which a home counts towards the deletion of a space, by its own clock.

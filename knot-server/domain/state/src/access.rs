@@ -5,6 +5,7 @@ pub mod answer;
 mod caller;
 pub mod confinement;
 mod features;
+mod guests;
 mod isolation;
 pub mod lookup;
 pub mod permissions;

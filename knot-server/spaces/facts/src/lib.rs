@@ -11,6 +11,7 @@ pub mod editor;
 pub mod expiry;
 pub mod failure;
 pub mod freshness;
+pub mod guests;
 pub mod home_queries;
 pub mod host_policy;
 pub mod image_stock;

@@ -1,5 +1,6 @@
 //! Reads the records that earlier releases have written. Only its own server can replace a record, so these readers stay.
 
 pub mod archives;
+pub mod guests;
 pub mod notices;
 pub mod owners;

@@ -18,6 +18,7 @@ use knot_rights::may_use_template;
 use knot_templates::{
     render::{self, Named, Names},
     rules::Violation,
+    template_file::notation::is_sealed,
     validity,
 };
 
@@ -403,7 +404,10 @@ fn parameters(
         let violation = |why: String| Violation { field: field.clone(), message: why };
         let given = space.parameters.get(&name);
         let secret = parameter.kind == ParameterKind::Secret;
-        let is_cleared = secret && given.is_some_and(|given| given == CLEARED);
+        // A helper runs no program of the space, so no guest can read its values.
+        let withholds = purpose != Purpose::Helper && space.is_apart();
+        let is_cleared = given
+            .is_some_and(|given| (secret && given == CLEARED) || (withholds && is_sealed(given)));
         let value = match given.filter(|_| !is_cleared) {
             Some(given) => match given.parse::<Sealed>() {
                 Ok(sealed) => {

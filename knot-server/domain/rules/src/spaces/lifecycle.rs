@@ -186,6 +186,8 @@ pub(super) async fn create_with(
     if let Some(zone) = &wanted.time_zone {
         time_zone::adopt(app, caller, zone, &mut batch);
     }
+    // Distrust follows the files.
+    let had_guests = origin.is_some_and(|one| one.is_apart() || one.is_shared_with(owner));
     let (repository, origin) = (source.as_ref().map(Source::stored), origin.map(Doc::id));
     batch.put::<Space, _>(id, move |edit| {
         let ownership = Ownership { term: 1, user: owner };
@@ -198,6 +200,7 @@ pub(super) async fn create_with(
         }
         edit.set_sparse(Space::repository, repository);
         edit.set_sparse(Space::confined_to, confined_to);
+        edit.set_sparse(Space::had_guests, had_guests);
         edit.set_sparse(Space::ttl, ttl.unwrap_or(0));
         edit.set(Space::template, template_id);
         edit.set(Space::placement, placement);

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use knot_core::model::Space;
 use knot_facts::indexes::Among;
 use knot_input::repository::Url;
-use knot_rights::principal::Principal;
 use knot_server_state::{
     access::{Caller, Lookup},
     app::App,
@@ -56,7 +55,7 @@ fn reserved(app: &App, caller: &Caller) -> BTreeSet<String> {
     spaces.extend(former_names::once_of(replica, user));
     spaces.extend(replica.all_deleted::<Space>());
     let mut names = BTreeSet::new();
-    for space in spaces.iter().filter(|space| matches!(Principal::of(space), Principal::User(_))) {
+    for space in spaces.iter().filter(|space| space.confined_to.is_none()) {
         if space.owner() == user || space.is_shared_with(user) {
             names.extend(space.alt_names.keys().chain([&space.name]).cloned());
             names.extend(former_names::under(space, space.owner()).map(str::to_owned));

@@ -5,12 +5,13 @@
 use knot_core::{
     id::{Id, ServerId},
     model::{LocalIsolation, Server, ServerStatus, Space, Template},
-    replica::Replica,
+    replica::{Doc, Replica},
 };
 use knot_engine::Platform;
 
 use super::{
     caller::Caller,
+    guests,
     permissions::{self, SpaceAction},
 };
 use crate::{
@@ -20,8 +21,9 @@ use crate::{
 };
 
 /// Returns whether a caller may open terminals, commands, files and ports of a space.
-pub fn may_enter(app: &App, caller: &Caller, space: &Space) -> bool {
+pub fn may_enter(app: &App, caller: &Caller, space: &Doc<Space>) -> bool {
     permissions::may(caller, space, SpaceAction::Enter)
+        && guests::obstacle(caller, space).is_none()
         && check_isolation(app, caller, space.template, space.placement.server).is_ok()
 }
 

@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::{
     caller::Caller,
     features::{Feature, check_feature},
+    guests,
     isolation::check_isolation,
     permissions::{self, Action, OfferState, SpaceAction},
 };
@@ -279,6 +280,9 @@ impl<'a> Lookup<'a> {
     pub fn check_entry(&self, caller: &Caller, space: &Doc<model::Space>) -> Result<(), Problem> {
         let name = self.space_name(space);
         permissions::check_space(caller, space, &name, SpaceAction::Enter)?;
+        if let Some(obstacle) = guests::obstacle(caller, space) {
+            return Err(guests::refusal(obstacle, &self.name_for(caller, space)));
+        }
         check_isolation(self.app, caller, space.template, space.placement.server)?;
         if space.owner() != caller.user {
             note_entry(space.id(), &name);

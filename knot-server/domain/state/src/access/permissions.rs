@@ -185,6 +185,12 @@ pub fn may(caller: &Caller, space: &Space, action: SpaceAction) -> bool {
         || (caller.may(Permission::SeeSpaces) && caller.may(action.permission()))
 }
 
+/// Returns whether a caller may enter a space only because it is shared.
+pub(super) fn is_only_guest(caller: &Caller, space: &Space) -> bool {
+    let is_admin = caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces);
+    !is_admin && !owns(caller, space) && shares(caller, space)
+}
+
 fn owns(caller: &Caller, space: &Space) -> bool {
     space.owner() == caller.user && caller.may(Permission::OwnSpaces)
 }

@@ -76,7 +76,10 @@ pub async fn publish(replica: &Replica, space: Id<Space>) -> Result<(), Failure>
 }
 
 /// Returns the changes of a space, oldest first; none if it is purged.
-async fn read_changes(replica: &Replica, id: Id<Space>) -> Result<Vec<Change>, HistoryError> {
+pub(super) async fn read_changes(
+    replica: &Replica,
+    id: Id<Space>,
+) -> Result<Vec<Change>, HistoryError> {
     let history = match replica.history(id).await {
         Err(HistoryError::Unknown(_)) => return Ok(Vec::new()),
         history => history?,

@@ -90,6 +90,11 @@ pub async fn usable(
     Ok(values)
 }
 
+/// Returns whether a start gives a space the value of a secret parameter.
+pub fn are_given(space: &Space) -> bool {
+    !space.is_apart() && space.parameters.values().any(|value| is_sealed(value))
+}
+
 /// Clears all secret parameters of a space.
 pub fn clear(edit: &mut Edit<'_, Space>) {
     for (name, value) in edit.parameters.clone() {

@@ -37,8 +37,8 @@ pub(crate) fn is_built_for(image: &OwnImage, space: Id<Space>) -> bool {
 }
 
 /// Returns the short name of the result of a build. Principals share none: each controls its own network.
-pub(crate) fn of_inputs(space: &Space, inputs: &[u8]) -> String {
-    let key = Principal::of(space).key();
+pub(crate) fn of_inputs(principal: Principal, inputs: &[u8]) -> String {
+    let key = principal.key();
     let hash = Sha256::new().chain_update(key.as_bytes()).chain_update(inputs).finalize();
     format!("{CACHE}{}", hex::encode(hash.split_at(24).0))
 }
@@ -168,13 +168,14 @@ mod tests {
 
     #[test]
     fn principals_share_no_result() {
-        let name = |user, token: Option<u128>| {
-            let confined_to = token.map(|n| Id::from_uuid(Uuid::from_u128(n)));
-            let mut space = Space { confined_to, ..Space::default() };
-            space.ownership.user = Id::from_uuid(Uuid::from_u128(user));
-            of_inputs(&space, b"same")
-        };
-        let names = [name(1, None), name(2, None), name(1, Some(3)), name(1, Some(4))];
+        let id = Uuid::from_u128;
+        let principals = [
+            Principal::User(Id::from_uuid(id(1))),
+            Principal::User(Id::from_uuid(id(2))),
+            Principal::Token(Id::from_uuid(id(3))),
+            Principal::Space(Id::from_uuid(id(4))),
+        ];
+        let names = principals.map(|principal| of_inputs(principal, b"same"));
         assert_eq!(std::collections::BTreeSet::from(names).len(), 4);
     }
 }

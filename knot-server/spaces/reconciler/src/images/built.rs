@@ -12,7 +12,7 @@ use knot_facts::{
     failure::Failure,
     image_stock::{self, Item, Role},
 };
-use knot_rights::principal::reaches;
+use knot_rights::principal::may_draw_on;
 use serde::Deserialize;
 
 use super::{Supply, holders};
@@ -112,7 +112,7 @@ impl Supply<'_> {
         let servers = Vec::from_iter(self.former_homes().into_iter().chain([me]));
         for space in holders::ancestors(replica, self.space) {
             // An original may have another owner by now.
-            if replica.get(space).is_some_and(|other| !reaches(self.space, &other)) {
+            if replica.get(space).is_some_and(|other| !may_draw_on(self.space, &other)) {
                 continue;
             }
             let homes = servers.iter().filter(|server| (**server, space) != (me, self.space.id()));

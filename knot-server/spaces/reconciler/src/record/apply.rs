@@ -95,6 +95,7 @@ fn change(status: &mut SpaceStatus, event: Event, now: Timestamp) {
     match event {
         Event::StartBegun(start) => *status = begin(take(status), start, now),
         Event::SetUp(workspace) => status.workspace = workspace,
+        Event::Equipped { fits_guests } => status.fits_guests = fits_guests,
         Event::Provisioned { platform, volumes, startup_timeout, basis } => {
             enter(status, ObservedState::Starting);
             status.startup_timeout = startup_timeout;
@@ -261,6 +262,7 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
         earlier_config_hash,
         startup_timeout: start.startup_timeout,
         has_shutdown: start.has_shutdown,
+        fits_guests: start.is_apart,
         restarts: if start.is_retry { before.restarts.saturating_add(1) } else { 0 },
         restart_reason: before.restart_reason.filter(|_| start.is_retry),
         workspace,

@@ -21,6 +21,8 @@ pub(crate) enum Event {
     StartBegun(Start),
     /// The home's set-up has come this far; `None` if the space needs none.
     SetUp(Option<Box<WorkspaceStatus>>),
+    /// The generation is about to get its secrets and its network: whether guests may enter it without a consent.
+    Equipped { fits_guests: bool },
     /// The instance runs, with the volumes that are named after this placement.
     Provisioned {
         platform: Platform,
@@ -93,7 +95,14 @@ impl Event {
     /// Returns whether the worker has compared the state with the engine. Only then may the record claim the shared
     /// engine's index, which overrules stand-ins.
     pub(super) fn confirms_state(&self) -> bool {
-        !matches!(self, Self::Files(_) | Self::SetUp(_) | Self::Adopted(..) | Self::Recovered(_))
+        !matches!(
+            self,
+            Self::Files(_)
+                | Self::SetUp(_)
+                | Self::Equipped { .. }
+                | Self::Adopted(..)
+                | Self::Recovered(_)
+        )
     }
 }
 
@@ -110,6 +119,8 @@ pub(crate) struct Start {
     pub(crate) config_hash: String,
     pub(crate) startup_timeout: Option<u64>,
     pub(crate) has_shutdown: bool,
+    /// Whether the space is apart from its owner's others.
+    pub(crate) is_apart: bool,
 }
 
 /// Something that has happened to the files of a space.

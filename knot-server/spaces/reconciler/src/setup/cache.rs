@@ -7,6 +7,7 @@
 use knot_core::net::identity::Identity;
 use knot_engine::InstanceSpec;
 use knot_facts::failure::Failure;
+use knot_rights::principal::Principal;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -26,7 +27,7 @@ impl Setup<'_> {
         let mut spec = spec.clone();
         self.add_outbound(&mut spec.environment, &[]);
         let inputs = serde_json::to_vec(&(secret, surroundings(&spec), work))?;
-        Ok(own_images::of_inputs(self.space, &inputs))
+        Ok(own_images::of_inputs(Principal::of(self.space), &inputs))
     }
 }
 

@@ -47,6 +47,12 @@ impl Setup<'_> {
         basis
     }
 
+    /// Returns whether this start gets neither the owner's variables nor the network of the owner's other spaces.
+    pub(crate) fn fits_guests(&self) -> bool {
+        self.grants.variables.is_empty()
+            && (self.space.is_apart() || !self.driver.platform().runs_containers())
+    }
+
     async fn check_images(
         &self,
         images: &dyn Images,

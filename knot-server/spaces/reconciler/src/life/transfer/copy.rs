@@ -13,7 +13,7 @@ use knot_core::{
 };
 use knot_engine::MAX_PAUSE;
 use knot_facts::{failure::Failure, setbacks};
-use knot_rights::principal::reaches;
+use knot_rights::principal::may_draw_on;
 use tokio::time::timeout;
 
 use super::{fill::Refusals, progress::Transfer};
@@ -62,7 +62,7 @@ fn check_original(context: &Context, space: &Space) -> Result<Id<Space>, Attempt
     let refuse = |why: &str| Err(AttemptError::Failed(format!("the original {why}")));
     match space.original.and_then(|id| context.replica.get(id)) {
         None => refuse("no longer exists"),
-        Some(original) if !reaches(space, &original) => Err(lost_right(space)),
+        Some(original) if !may_draw_on(space, &original) => Err(lost_right(space)),
         Some(original) if original.placement.server != context.me => refuse("is on another server"),
         Some(original) => Ok(original.id()),
     }
@@ -73,7 +73,7 @@ async fn right_ended(context: &Context, space: &Space, original: Id<Space>) -> A
     let mut changes = context.replica.watch_where(
         move |changed| matches!(changed, Changed::Document(doc) if doc.uuid == original.uuid()),
     );
-    while context.replica.get(original).is_none_or(|original| reaches(space, &original)) {
+    while context.replica.get(original).is_none_or(|original| may_draw_on(space, &original)) {
         changes.next().await;
     }
     lost_right(space)

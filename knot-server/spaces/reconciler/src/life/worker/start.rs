@@ -90,6 +90,7 @@ impl<'a> Attempt<'a> {
             config_hash: template.map(|template| template.config_hash()).unwrap_or_default(),
             startup_timeout: template.and_then(|template| template.startup_timeout),
             has_shutdown: template.is_some_and(|template| !template.shutdown_script.is_empty()),
+            is_apart: self.space.is_apart(),
         })
     }
 }
@@ -144,11 +145,20 @@ impl Worker {
         self.use_checked_images(&**driver, &mut spec);
         let setup = Setup::new(&self.context, space, &template, driver, spec);
         let basis = Box::new(setup.basis());
+        self.note_equipment(setup.fits_guests() && !parameters::are_given(&settled)).await?;
         let instance = self.start_instance(&setup, &**driver, attempt.crash.clone()).await;
         self.record(Event::SetUp(setup.status())).await?;
         let instance = instance?;
         self.context.helpers.keep_reserve(driver.clone());
         Ok(Outcome::Started(driver.platform(), instance, basis))
+    }
+
+    /// Records whether guests may enter the generation, before it gets what decides that.
+    async fn note_equipment(&self, fits_guests: bool) -> Result<(), EditError> {
+        if self.status().fits_guests == fits_guests {
+            return Ok(());
+        }
+        self.record(Event::Equipped { fits_guests }).await
     }
 
     /// Lets a retry wait for its turn. Returns whether the attempt is still wanted.

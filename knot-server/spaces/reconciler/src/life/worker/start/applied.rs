@@ -38,6 +38,9 @@ impl Worker {
         let template = ResolvedTemplate::new(revision.template, with_rights_of(applied, &now));
         let settled = parameters::settle(replica, space).await?;
         given_secrets::remember(&self.context, &settled, &template, generation)?;
+        if !(space.is_apart() && settled.is_apart()) {
+            self.note_equipment(false).await?;
+        }
         let template = self.fill_in(&settled, &template, generation)?;
         check_limits(space, &template, &**self.driver(&template.platform)?)?;
         let settings = self.settings(space, &template, generation).await;
