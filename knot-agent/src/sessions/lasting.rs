@@ -135,7 +135,6 @@ impl Shared {
             Request::Resume { holder, stream: id, attempt } => {
                 self.kept.resume(&holder, id, attempt).map(|stream| (id, stream))
             }
-            _ => return Err(Disconnected),
         };
         let (id, stream) = match found {
             Ok(found) => found,

@@ -63,7 +63,6 @@ pub(super) async fn open(
             return Ok(Ok(Linked { link, id, space_id: client.keep_receipt(&headers) }));
         }
         Ok(Ok(Some(Reply::Refused(why) | Reply::Failed(why)))) => return Ok(Err(why)),
-        Ok(Ok(Some(_))) => "the server sent a message that this version does not know".to_owned(),
         Ok(Ok(None)) => CLOSED.to_owned(),
         Ok(Err(error)) => cause(&error),
         Err(_) => "the server does not respond".to_owned(),

@@ -29,14 +29,10 @@ pub async fn attach(
     let (reply, session): (Reply, Session) = match request {
         Request::Begin { .. } => ask(&*app.reach, space, request).await?,
         // The client repeats a resume itself, with the next number.
-        _ => ask_once(&*app.reach, space, request).await?,
+        Request::Resume { .. } => ask_once(&*app.reach, space, request).await?,
     };
     Ok(match reply {
         Reply::Attached(id) => Attachment::Linked(id, session),
         Reply::Refused(why) | Reply::Failed(why) => Attachment::Refused(why),
-        _ => Attachment::Refused(
-            "this server does not know the reply of the space's agent: use another server"
-                .to_owned(),
-        ),
     })
 }
