@@ -261,7 +261,7 @@ impl Template {
             start_on_visit: _, needs: _, backup_disabled: _, backup_interval: _, backup_keep: _,
             backup_before: _, backup_after: _, icon: _, readme: _, comments: _, startup_timeout: _,
             shm_size: _, known_hosts: _, max_postponement: _, max_ttl: _, delete_after: _,
-            keepers_disabled: _, private_ports: _,
+            keepers_disabled: _, private_ports: _, outgoing_any: _,
         } = self;
         let all = [
             ("allow_docker", *allow_docker),
@@ -319,7 +319,7 @@ impl Template {
             schedule_starts: _, max_uptime: _, agent_links: _, start_on_connect: _,
             start_on_visit: _, needs: _, backup_disabled: _, backup_interval: _, backup_keep: _,
             backup_before: _, backup_after: _, icon: _, readme: _, comments: _, max_postponement: _,
-            max_ttl: _, delete_after: _, keepers_disabled: _, private_ports: _,
+            max_ttl: _, delete_after: _, keepers_disabled: _, private_ports: _, outgoing_any: _,
         } = self;
         let mut hash = ConfigHasher(Sha256::new());
         let texts = [
