@@ -1,10 +1,10 @@
 //! The part that a program takes in the joins that its server admits.
 
-use std::net::SocketAddr;
-
-use futures_core::future::BoxFuture;
+use std::{net::SocketAddr, pin::Pin};
 
 use crate::{id::Id, model::Server};
+
+type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A program's own conditions for invitations. See [`Service::start_with_gate`](crate::net::Service::start_with_gate).
 pub trait Gate: Send + Sync {

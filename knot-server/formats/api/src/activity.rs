@@ -25,7 +25,7 @@ pub enum ActivityOutcome {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ActivityObject {
-    /// The kind of object, such as `space`.
+    /// The kind of object, such as `space`, or its part in the action, such as `recipient` or `original`.
     pub kind: String,
     /// The object's id; empty if only its name is known.
     pub id: String,
@@ -55,12 +55,14 @@ pub struct ActivityEntry {
     pub action: String,
     /// What became of it.
     pub outcome: ActivityOutcome,
-    /// The user; null if the request had no valid credential.
+    /// The user; null if the request had no valid credential. For `knot-server` commands, it has the kind `unix-user`.
+    /// For a join, it is the new server.
     pub user: Option<ActivityObject>,
     /// What identified the user: `session`, `token`, `confined-token`, `ssh-key` or `ssh-certificate`; `operator` for
-    /// `knot-server` commands. Empty for sign-ins.
+    /// `knot-server` commands, and `join-token` for joins. Empty for sign-ins.
     pub credential: String,
-    /// The objects that the request concerned. The kind `confined-token` is the token that sent it.
+    /// The objects that the request concerned. The kind `confined-token` is the token that sent it, and
+    /// `run-as` the Unix account that an operator had changed to, as with `sudo`.
     pub objects: Vec<ActivityObject>,
     /// The client's address.
     pub address: String,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use knot_api::{ActivityEntry, ActivityObject};
 use knot_core::{
-    id::Id,
+    id::{DocId, Id},
     model::{Space, Token, User},
     replica::{CausalityToken, Replica},
 };
@@ -28,6 +28,10 @@ pub struct Notes {
     pub shown: CausalityToken,
     /// The space of another user that the request enters.
     pub entered: Option<ActivityObject>,
+    /// What else the request concerns, which neither its path nor its response names.
+    pub about: Vec<ActivityObject>,
+    /// The documents that the request has changed.
+    pub written: CausalityToken,
 }
 
 /// Adds to the notes about the current request. Does nothing in tasks that handle none.
@@ -61,6 +65,22 @@ pub fn is_identified() -> bool {
 /// Notes that the current request enters a space of another user.
 pub fn note_entry(id: Id<Space>, name: &str) {
     note(|notes| notes.entered = Some(object("space", id.to_string(), name)));
+}
+
+/// Notes a document that the current request concerns. `kind` is its placeholder in the phrase of the action.
+pub fn note_document(replica: &Replica, kind: &str, doc: impl Into<DocId>) {
+    let about = document(replica, kind, doc.into());
+    note(|notes| notes.about.push(about));
+}
+
+/// Like [`note_document`], for something that only has a name, such as a port.
+pub fn note_name(kind: &str, name: &str) {
+    note(|notes| notes.about.push(object(kind, String::new(), name)));
+}
+
+/// Returns a document as an object, with its current name.
+pub fn document(replica: &Replica, kind: &str, doc: DocId) -> ActivityObject {
+    object(kind, doc.uuid.to_string(), &replica.name_of(doc).unwrap_or_default())
 }
 
 /// Adds the owner of the space that an entry is about, unless the owner sent the request. Spaces of

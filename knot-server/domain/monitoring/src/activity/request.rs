@@ -92,29 +92,41 @@ impl Request {
         outcome: ActivityOutcome,
         past: &Past,
     ) -> ActivityEntry {
-        let Notes { mut user, credential, token, shown, entered } = notes;
+        let Notes { mut user, credential, token, shown, entered, about, written } = notes;
         let signs_in = is_sign_in(&self.action);
         let object = |(doc, heads)| {
             let now = object(replica, doc, heads, self.writes && !signs_in);
             ActivityObject { name: past.names.get(&doc).cloned().unwrap_or(now.name), ..now }
         };
-        let mut objects: Vec<_> = shown.entries().map(object).chain(entered).collect();
+        let is_named = |object: &ActivityObject| {
+            self.parameters.iter().any(|(_, value)| object.id == *value || object.name == *value)
+        };
+        // An interrupted request has no response.
+        let shown = if shown.entries().next().is_none() { &written } else { &shown };
+        // The response to a write can also show what others have changed.
+        let shows_others = self.writes && !signs_in && shown.entries().nth(1).is_some();
+        let own = shown.entries().filter_map(|(doc, heads)| {
+            let object = object((doc, heads));
+            let is_written = written.entries().any(|(other, _)| other == doc);
+            (!shows_others || is_written || is_named(&object)).then_some(object)
+        });
+        let mut objects: Vec<_> = own.chain(entered).chain(about).collect();
         if user.is_none() && signs_in {
             user = objects.iter().find(|object| object.kind == User::KIND.as_str()).cloned();
         }
         for (kind, value) in &self.parameters {
-            let is_same = |object: &ActivityObject| {
-                object.kind == *kind || object.id == *value || object.name == *value
-            };
-            // A service is not a document, and may have the name of its space.
-            if kind == "service" || !objects.iter().any(is_same) {
-                objects.push(named(replica, kind, value));
+            // Objects of different kinds may have the same name, such as a user and a group.
+            let is_same =
+                |object: &&mut ActivityObject| object.kind == *kind || object.id == *value;
+            match objects.iter_mut().find(is_same) {
+                Some(same) if same.name.is_empty() && same.id != *value => {
+                    same.name.clone_from(value)
+                }
+                Some(_) => {}
+                None => objects.push(named(replica, kind, value)),
             }
         }
         // The response can show more documents than an entry has objects.
-        let is_named = |object: &ActivityObject| {
-            self.parameters.iter().any(|(_, value)| object.id == *value || object.name == *value)
-        };
         objects.sort_by_key(|object| !is_named(object));
         objects.truncate(MAX_OBJECTS);
         objects.extend(token);
@@ -171,6 +183,7 @@ impl Log {
         let is_written = |(doc, _)| writes.entries().any(|(written, _)| written == doc);
         let is_rebuildable = entry.outcome == ActivityOutcome::Done
             && notes.entered.is_none()
+            && notes.about.is_empty()
             && notes.shown.entries().all(is_written);
         // By its time, a start recognises that the memo has an entry.
         self.defer(Body::new(time, &self.as_own(entry)), memo).await;
@@ -203,7 +216,7 @@ impl Log {
                 continue;
             }
             let past = Past::after(replica, &writes).await;
-            let notes = Notes { user: Some(user), token, shown: writes, ..Notes::default() };
+            let notes = Notes { user: Some(user), token, written: writes, ..Notes::default() };
             let entry = request.entry_in(replica, notes, ActivityOutcome::Done, &past);
             let entry = self.as_own(ActivityEntry { credential, ..entry });
             self.queue(Body::new(time, &entry), Some(memo));

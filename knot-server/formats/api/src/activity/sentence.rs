@@ -8,12 +8,37 @@ use crate::routes;
 /// The phrases of actions without a route, if their names do not say it well. Servers and their
 /// operators take these actions. [`routes::Action::phrase`] explains the form.
 const WITHOUT_ROUTE: &[(&str, &str)] = &[
+    ("cancel-drain", "cancel the drain of server {server}"),
     ("change-log", "change entries {entries} of its activity log"),
-    ("connect-server", "connect to a server at a new address"),
+    ("connect-server", "connect to server {server} at a new address"),
     ("create-sign-in-link", "create a sign-in link for {user}"),
+    ("delete-old-archives", "delete the old archives of server {server}"),
+    ("drain-server", "begin to drain server {server}"),
+    ("hand-off-copies", "begin to hand off the copies of server {server}"),
+    ("import-data", "import data[ from {directory}]"),
+    ("join-cluster", "join the cluster[ with invitation {invitation}][, invited by {user}]"),
     ("lose-log", "lose entries {entries} of its activity log"),
+    ("migrate-store", "migrate the database of server {server}"),
     ("prune-backups", "prune the backups"),
+    ("rebuild-database", "request a rebuild of the database of server {server}"),
+    ("recover-server", "recover server {server} as a member"),
+    ("repair-admin", "repair the admin account {user}"),
+    ("restore-server", "restore server {server} from a backup"),
+    ("revert-change", "revert change {change}[ of {document}]"),
     ("revert-data", "revert the cluster to an earlier time"),
+    ("rotate-data-key", "rotate the data key"),
+    ("rotate-host-key", "rotate the SSH host key"),
+    ("rotate-server-key", "rotate the key of server {server}"),
+    ("trust-data", "trust the data of server {server}"),
+];
+/// More exact phrases, for the entries of an action that have an object of some kind. The first match counts.
+const VARIANTS: &[(&str, &str, &str)] = &[
+    ("change-backups", "store", "set up backups to {store}[, with the key {keys}]"),
+    ("change-backups", "key", "remove the key {key} from the backups"),
+    ("change-backups", "backup-keys", "rotate the keys of the backups"),
+    ("invite-server", "invitation", "invite server {invitation}"),
+    ("remove-server", "invitation", "revoke the invitation of server {invitation}"),
+    ("revert-data", "time", "revert the cluster to {time}"),
 ];
 /// Actions of servers whose log has a fault. The first object is the server.
 const FAULTS: &[&str] = &["change-log", "lose-log"];
@@ -49,11 +74,14 @@ impl ActivityEntry {
     pub fn sentence(&self) -> Vec<SentencePart<'_>> {
         let faulty = self.objects.first().filter(|_| FAULTS.contains(&&*self.action));
         let subject = match self.user.as_ref().or(faulty) {
+            Some(user) if user.kind == "unix-user" => {
+                SentencePart::Words(format!("Unix user {}", user.label()).into())
+            }
             Some(object) => SentencePart::Object(object),
             None if self.credential == "operator" => SentencePart::Words("An operator".into()),
             None => SentencePart::Words("An unknown user".into()),
         };
-        let phrase = self.phrase();
+        let phrase = self.without_unknown_options(&self.phrase());
         let predicate = match self.outcome {
             ActivityOutcome::Refused => format!(" was refused: {phrase}"),
             ActivityOutcome::Unclear if faulty.is_none() => format!(" tried to {phrase}"),
@@ -61,12 +89,15 @@ impl ActivityEntry {
         };
         let mut parts = vec![subject];
         self.fill(&predicate, &mut parts);
-        if let Some(token) = self.objects.iter().find(|object| object.kind == "confined-token") {
+        if let Some(token) = self.of_kind("confined-token").next() {
             parts.push(SentencePart::Words(
                 format!(", with the confined token {}", token.label()).into(),
             ));
         } else if self.credential == "confined-token" {
             parts.push(SentencePart::Words(", with a confined token".into()));
+        }
+        if let Some(account) = self.of_kind("run-as").next() {
+            parts.push(SentencePart::Words(format!(", as {}", account.label()).into()));
         }
         parts
     }
@@ -74,6 +105,10 @@ impl ActivityEntry {
     /// Returns what the action does, as in [`routes::Action::phrase`].
     fn phrase(&self) -> Cow<'static, str> {
         let action = &*self.action;
+        let fits = |of: &str, kind: &str| of == action && self.of_kind(kind).next().is_some();
+        if let Some((.., phrase)) = VARIANTS.iter().find(|(of, kind, _)| fits(of, kind)) {
+            return Cow::Borrowed(*phrase);
+        }
         if let Some(known) = routes::action(action) {
             let by_ssh =
                 Some(known) == routes::SIGN_IN.route.action && self.credential.starts_with("ssh-");
@@ -97,6 +132,26 @@ impl ActivityEntry {
         }
     }
 
+    /// Keeps the text in square brackets only if the entry has the object that it names.
+    fn without_unknown_options(&self, mut phrase: &str) -> String {
+        let mut kept = String::new();
+        while let Some((before, rest)) = phrase.split_once('[')
+            && let Some((option, after)) = rest.split_once(']')
+        {
+            let kind = option.split(['{', '}']).nth(1).unwrap_or_default();
+            kept += before;
+            kept += self.of_kind(kind).next().map_or("", |_| option);
+            phrase = after;
+        }
+        kept + phrase
+    }
+
+    /// Returns the objects of a kind. `keys` stands for `key`, in phrases that list all.
+    fn of_kind<'a>(&'a self, kind: &str) -> impl Iterator<Item = &'a ActivityObject> {
+        let kind = if kind == "keys" { "key" } else { kind };
+        self.objects.iter().filter(move |object| object.kind == kind)
+    }
+
     /// Replaces the placeholders of a phrase by objects, and leaves out those that are unknown.
     fn fill<'a>(&'a self, mut phrase: &str, parts: &mut Vec<SentencePart<'a>>) {
         let words = |words: &str| SentencePart::Words(words.to_owned().into());
@@ -104,7 +159,12 @@ impl ActivityEntry {
             && let Some((kind, after)) = rest.split_once('}')
         {
             match self.object(kind) {
-                Some(object) => parts.extend([words(before), SentencePart::Object(object)]),
+                Some(object) => {
+                    parts.extend([words(before), SentencePart::Object(object)]);
+                    for other in self.of_kind(kind).skip(1).filter(|_| kind == "keys") {
+                        parts.extend([words(", "), SentencePart::Object(other)]);
+                    }
+                }
                 None => {
                     let before = before.trim_end();
                     parts.push(words(before.strip_suffix(" of").unwrap_or(before)));
@@ -122,8 +182,8 @@ impl ActivityEntry {
             let is_sender = |id: &str| self.user.as_ref().is_some_and(|user| user.id == id);
             return objects.rfind(|object| object.kind == "user" && !is_sender(&object.id));
         }
-        // Commands on a server name objects without their kind.
-        objects.find(|object| object.kind == kind || object.kind.is_empty())
+        // In entries of 0.4.0, commands on a server name objects without their kind.
+        self.of_kind(kind).next().or_else(|| objects.find(|object| object.kind.is_empty()))
     }
 }
 
@@ -133,6 +193,8 @@ fn past(phrase: &str) -> String {
     let verb = match verb {
         "reset" | "set" => verb.to_owned(),
         "apply" => "applied".to_owned(),
+        "begin" => "began".to_owned(),
+        "cancel" => "cancelled".to_owned(),
         "choose" => "chose".to_owned(),
         "deny" => "denied".to_owned(),
         "give" => "gave".to_owned(),
@@ -181,8 +243,14 @@ mod tests {
             ("apply-template", &[("template", "rust")], "bert applied template rust"),
             ("add-member", &[("group", "lab"), anna], "bert added anna to group lab"),
             ("share-port", &[web, ("port", "80")], "bert shared port 80 of space web"),
-            ("remove-key", &[bert], "bert removed an SSH key"),
-            ("remove-key", &[anna], "bert removed an SSH key of anna"),
+            ("remove-key", &[bert], "bert removed SSH key"),
+            ("remove-key", &[("key", "a"), anna], "bert removed SSH key a of anna"),
+            ("add-key", &[bert, ("key", "a"), ("key", "b")], "bert added SSH key a, b"),
+            ("share-space", &[web], "bert shared space web"),
+            ("share-space", &[web, ("recipient", "cara")], "bert shared space web with cara"),
+            ("copy-space", &[web, ("original", "app")], "bert copied space app to web"),
+            ("invite-server", &[("server", "other")], "bert invited a server"),
+            ("invite-server", &[("invitation", "beta")], "bert invited server beta"),
             ("delete-user", &[anna], "bert deleted user anna"),
             ("create-group", &[], "bert created group"),
             ("sign-in", &[bert], "bert signed in"),
@@ -209,6 +277,17 @@ mod tests {
         assert_eq!(text(&refused), "bert was refused: delete space web of anna");
         let unclear = ActivityEntry { outcome: ActivityOutcome::Unclear, ..web };
         assert_eq!(text(&unclear), "bert tried to delete space web of anna");
+    }
+
+    #[test]
+    fn sentences_name_the_unix_user_of_an_operator() {
+        let objects = [("store", "s3://backups"), ("key", "kit.toml"), ("run-as", "root")];
+        let user = Some(object("unix-user", "anna"));
+        let set_up = ActivityEntry { user, ..entry("change-backups", &objects) };
+        assert_eq!(
+            text(&set_up),
+            "Unix user anna set up backups to s3://backups, with the key kit.toml, as root"
+        );
     }
 
     #[test]

@@ -35,9 +35,9 @@ routes! {
             describe(&[("id", "The token's id.")]);
         GET_CONFINEMENT = Get "/me/confinement", for_confined();
         BEGIN_PASSKEY = Get "/me/passkeys/options";
-        ADD_PASSKEY = Post "/me/passkeys", action("add-passkey", "add a passkey");
+        ADD_PASSKEY = Post "/me/passkeys", action("add-passkey", "add passkey {passkey}");
         REMOVE_MY_PASSKEY = Delete "/me/passkeys/{id}",
-            action("remove-passkey", "remove a passkey of {owner}"),
+            action("remove-passkey", "remove passkey {passkey} of {owner}"),
             describe(&[("id", "The passkey's id.")]);
         CHANGE_PASSWORD = Post "/me/password", action("change-password", "change the password");
         SET_UP_SECOND_FACTOR = Put "/me/second-factor",

@@ -11,12 +11,17 @@ routes! {
         LIST_SERVERS = Get "/servers" => Servers { servers: Server } by ["name", "id"],
             for_confined();
         INVITE_SERVER = Post "/servers/tokens", action("invite-server", "invite a server");
+        LIST_SERVER_INVITATIONS = Get "/servers/tokens"
+            => ServerInvitations { invitations: ServerInvitation } by ["name", "id"];
+        REVOKE_SERVER_INVITATION = Delete "/servers/tokens/{invitation}",
+            action("revoke-invitation", "revoke the invitation of server {invitation}"),
+            describe(&[("invitation", "The invitation's name or id.")]);
         REMOVE_SERVER = Delete "/servers/{server}",
             action("remove-server", "remove server {server}");
         PREVIEW_RECOVERIES = Get "/servers/{server}/recover",
             describe(&[("server", "The lost server's name or id.")]);
         RECOVER_SPACES = Post "/servers/{server}/recover",
-            action("recover-spaces", "recover the spaces of a lost server"),
+            action("recover-spaces", "recover the spaces of the lost server {server}"),
             describe(&[("server", "The lost server's name or id.")]);
         PREVIEW_NODE_RECOVERY = Get "/nodes/{node}/recover";
         RECOVER_NODE = Post "/nodes/{node}/recover",
@@ -62,6 +67,67 @@ routes! {
 
     "events" {
         FOLLOW_EVENTS = Get "/events", for_confined();
+    }
+}
+
+/// The invitations of servers that were neither used nor revoked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ServerInvitations {
+    /// The invitations, sorted by name.
+    pub invitations: Vec<ServerInvitation>,
+}
+
+/// An invitation of a server, without its token.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ServerInvitation {
+    /// The invitation's id, which becomes that of the server.
+    pub id: String,
+    /// The name or host of the invited server; empty if none was given.
+    pub name: String,
+    /// Whether its token admits a server.
+    pub state: InvitationState,
+    /// The name of the user who has created it; null for `knot-server token`, or if the user was erased.
+    pub user: Option<String>,
+    /// The name of the server on which `knot-server token` has created it.
+    pub server: Option<String>,
+    /// When its token expires.
+    pub expires: String,
+}
+
+impl ServerInvitation {
+    /// Returns the name, or the id if it has none.
+    pub fn label(&self) -> &str {
+        if self.name.is_empty() { &self.id } else { &self.name }
+    }
+
+    /// Returns who has created it, in words.
+    pub fn inviter(&self) -> String {
+        let operator = self.server.as_ref().map(|server| format!("an operator on {server}"));
+        self.user.clone().or(operator).unwrap_or_else(|| "unknown".to_owned())
+    }
+}
+
+/// Whether the token of an invitation admits a server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum InvitationState {
+    /// It does.
+    #[default]
+    Open,
+    /// It is too old.
+    Expired,
+    /// Its user may no longer invite servers, or the server of its operator was removed.
+    Void,
+}
+
+impl InvitationState {
+    /// Returns the state as the API spells it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Expired => "expired",
+            Self::Void => "void",
+        }
     }
 }
 

@@ -20,8 +20,8 @@ pub const FAILOVER: Route = sign_in(Post, "/failover");
 pub const BACKUP_PAGE: Route =
     Route::new(Get, "/spaces/{space}/backups/{backup}").logged_as(DOWNLOAD_BACKUP_FILE.route);
 /// Admits a browser to a port of a space.
-pub const ENTER_PORT: Route =
-    Route::new(Get, "/ports/enter").action("open-port", "open a port of space {space} of {owner}");
+pub const ENTER_PORT: Route = Route::new(Get, "/ports/enter")
+    .action("open-port", "open port {port} of space {space} of {owner}");
 
 const REPLACE_GROUP: Route =
     Route::new(Put, "/scim/v2/Groups/{group}").action("change-group", "change group {group}");

@@ -44,7 +44,8 @@ pub struct Action {
     /// The predicate of an entry's sentence, in the infinitive.
     ///
     /// `{kind}` stands for the first object of that kind, and `{owner}` for the user whose space or
-    /// credential it is, unless that is the user who sent the request.
+    /// credential it is, unless that is the user who sent the request. `{keys}` lists all objects of
+    /// the kind `key`. Text in square brackets is left out if the entry lacks the object in it.
     pub phrase: &'static str,
     /// When the log records it.
     pub kind: ActionKind,

@@ -75,9 +75,9 @@ routes! {
         DELETE_PROVIDER = Delete "/providers/{provider}",
             action("delete-provider", "delete identity provider {provider}");
         CREATE_SCIM_TOKEN = Post "/providers/{provider}/tokens",
-            action("create-scim-token", "create a token for identity provider {provider}");
+            action("create-scim-token", "create token {label} for identity provider {provider}");
         DELETE_SCIM_TOKEN = Delete "/providers/{provider}/tokens/{label}",
-            action("delete-scim-token", "delete a token of identity provider {provider}"),
+            action("delete-scim-token", "delete token {label} of identity provider {provider}"),
             describe(&[("label", "The token's label.")]);
         CREATE_PROVIDER_USER = Post "/providers/{provider}/users", logged_as(CREATE_USER.route);
         LINK_USER = Put "/providers/{provider}/users/{user}",

@@ -18,9 +18,9 @@ routes! {
             needs(Need::Removal),
             describe(&[("volume", "The volume's id, or `SPACE:NAME`.")]);
         ATTACH_VOLUME = Post "/volumes/{volume}/attach",
-            action("attach-volume", "attach volume {volume}");
+            action("attach-volume", "attach volume {volume}[ to space {space}]");
         DETACH_VOLUME = Post "/volumes/{volume}/detach",
-            action("detach-volume", "detach volume {volume}"),
+            action("detach-volume", "detach volume {volume}[ from space {space}]"),
             needs(Need::Removal);
         REATTACH_VOLUME = Post "/volumes/{volume}/reattach",
             action("reattach-volume", "reattach volume {volume}"),

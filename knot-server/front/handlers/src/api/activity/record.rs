@@ -54,7 +54,7 @@ pub async fn record(app: &App, request: Request, next: impl Next) -> Response {
         let result = if outcome == ActivityOutcome::Refused { "refused" } else { "ok" };
         METRICS.sign_ins.add([result], 1);
     }
-    let notes = notes.lock().clone();
+    let notes = with_writes(&notes, memo.as_ref());
     let request =
         write.as_ref().map_or_else(|| target.request(), |write| Arc::clone(&write.request));
     let entry = request.entry(&app.replica, notes.clone(), outcome);
@@ -63,6 +63,12 @@ pub async fn record(app: &App, request: Request, next: impl Next) -> Response {
         None => app.activity.record(entry).await,
     }
     response
+}
+
+/// Returns the notes of a request that has ended, with the documents that it has changed.
+fn with_writes(notes: &Mutex<Notes>, memo: Option<&Memo>) -> Notes {
+    let written = memo.and_then(Memo::stored).map(|stored| stored.writes).unwrap_or_default();
+    Notes { written, ..notes.lock().clone() }
 }
 
 /// What a request asks for, and from where. Most requests get no entry, so nothing is copied yet.
@@ -150,7 +156,7 @@ impl Write {
 impl Drop for Write {
     fn drop(&mut self) {
         let Some(memo) = self.memo.take() else { return };
-        let notes = self.notes.lock().clone();
+        let notes = with_writes(&self.notes, Some(&memo));
         if notes.user.is_some()
             && let Ok(runtime) = Handle::try_current()
         {
