@@ -1,7 +1,7 @@
 //! `knot port`: shows the URLs of a space's ports and sets who may open them. Also `knot space
 //! forward`.
 
-use clap::{Subcommand, ValueEnum};
+use clap::{ArgGroup, Subcommand, ValueEnum};
 
 use super::client::{ApiResponse, Body, Client, EMPTY};
 use super::context::Context;
@@ -20,14 +20,18 @@ pub(crate) enum Command {
         space: String,
     },
     /// Let users other than the space's own open a port
+    #[command(group = ArgGroup::new("visitors").required(true))]
     Share {
         /// Name or id of the space
         space: String,
         /// Number of the port, or its name in the template
         port: String,
-        /// Who may open the port
-        #[arg(long, value_enum, ignore_case = true)]
-        with: With,
+        /// Add this user, and end any access for all users; can be repeated
+        #[arg(long = "user", value_name = "USER", group = "visitors")]
+        users: Vec<String>,
+        /// Who may open the port, in place of named users
+        #[arg(long, value_enum, ignore_case = true, group = "visitors")]
+        with: Option<With>,
     },
     /// Let only the space's users open a port
     Unshare {
@@ -35,6 +39,9 @@ pub(crate) enum Command {
         space: String,
         /// Number of the port, or its name in the template
         port: String,
+        /// Remove only this user; can be repeated
+        #[arg(long = "user", value_name = "USER")]
+        users: Vec<String>,
     },
 }
 
@@ -51,36 +58,64 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     let client = context.client()?;
     match command {
         Command::List { space } => list(context, &space).await,
-        Command::Share { space, port, with } => {
+        Command::Share { space, port, with: Some(with), .. } => {
             let access = match with {
                 With::SignedIn => Access::SignedIn,
                 With::Public => Access::Public,
             };
             let target = routes::SHARE_PORT.at([&space, &port]);
-            let request = SharePort { access };
-            let response: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
-            context.output.show(&response.raw, |_| {
-                format!(
-                    "Port {} of {} can be opened by {}\n",
-                    clean(&port),
-                    clean(&response.value.name),
-                    access.message()
-                )
-            })
+            let response = client.send(&target, Body::Json(&SharePort { access })).await?;
+            show_visitors(context, &response, &port, access.message())
         }
-        Command::Unshare { space, port } => {
-            let target = routes::UNSHARE_PORT.at([&space, &port]);
-            let response: ApiResponse<Space> = client.send(&target, EMPTY).await?;
-            context.output.show(&response.raw, |_| {
-                format!(
-                    "Port {} of {} can be opened by {}\n",
-                    clean(&port),
-                    clean(&response.value.name),
-                    Access::Owner.message()
-                )
-            })
+        Command::Share { space, port, users, with: None } => {
+            let targets = users.iter().map(|user| routes::ADD_PORT_USER.at([&space, &port, user]));
+            change_users(context, &client, &port, targets.collect()).await
+        }
+        Command::Unshare { space, port, users } if users.is_empty() => {
+            let response = client.send(&routes::UNSHARE_PORT.at([&space, &port]), EMPTY).await?;
+            show_visitors(context, &response, &port, Access::Owner.message())
+        }
+        Command::Unshare { space, port, users } => {
+            let targets =
+                users.iter().map(|user| routes::REMOVE_PORT_USER.at([&space, &port, user]));
+            change_users(context, &client, &port, targets.collect()).await
         }
     }
+}
+
+/// Sends one request for each user, and shows who can open the port afterwards.
+async fn change_users(
+    context: &Context,
+    client: &Client,
+    port: &str,
+    targets: Vec<routes::Target>,
+) -> Result<(), Failure> {
+    let mut last: Option<ApiResponse<Space>> = None;
+    for target in targets {
+        last = Some(client.send(&target, EMPTY).await?);
+    }
+    let Some(response) = last else { return Ok(()) };
+    let all: ApiResponse<Ports> = client.get(&routes::LIST_PORTS.at([&response.value.id])).await?;
+    let is_meant =
+        |one: &&Port| one.number.to_string() == port || one.name.as_deref() == Some(port);
+    let visitors = match all.value.ports.iter().find(is_meant) {
+        Some(one @ Port { url: Some(url), .. }) => format!("{}: {url}", one.visitors()),
+        Some(one) => one.visitors(),
+        None => Access::Owner.message().to_owned(),
+    };
+    show_visitors(context, &response, port, &visitors)
+}
+
+fn show_visitors(
+    context: &Context,
+    response: &ApiResponse<Space>,
+    port: &str,
+    visitors: &str,
+) -> Result<(), Failure> {
+    context.output.show(&response.raw, |_| {
+        let name = &response.value.name;
+        clean(&format!("Port {port} of {name} can be opened by {visitors}")) + "\n"
+    })
 }
 
 async fn list(context: &Context, space: &str) -> Result<(), Failure> {
@@ -110,13 +145,14 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
             let open = (port.access == Access::Public).then_some(Colour::Busy);
             let udp = if port.protocol == "udp" { " --udp" } else { "" };
             let way = port.link().map_or_else(|| format!("knot port-forward {space} {}{udp}", port.number), str::to_owned);
+            let visitors = port.visitors();
             let program = port.listener().or(port.listens.then(|| "a service".to_owned()));
             [
                 port.number.to_string().into(),
                 port.name.unwrap_or_default().into(),
                 port.protocol.into(),
                 program.unwrap_or_default().into(),
-                Cell::coloured(port.access.message(), open),
+                Cell::coloured(visitors, open),
                 way.into(),
             ]
         });
@@ -145,7 +181,7 @@ pub(crate) fn lines(ports: Ports) -> Vec<String> {
     let line = |port: Port| {
         let name = port.name.clone().or_else(|| port.listener());
         let name = name.map(|name| format!(" {name}")).unwrap_or_default();
-        let url = port.link().map(|url| format!(", for {}: {url}", port.access.message()));
+        let url = port.link().map(|url| format!(", for {}: {url}", port.visitors()));
         format!("{}{name} ({}){}", port.number, port.protocol, url.unwrap_or_default())
     };
     let any = ports.any_url.map(|url| format!("any: {url}"));

@@ -9,6 +9,7 @@ mod guests;
 mod isolation;
 pub mod lookup;
 pub mod permissions;
+mod ports;
 mod receipt;
 mod revocation;
 
@@ -22,4 +23,5 @@ pub use knot_rights::{Rights, groups_of, rights};
 pub use lookup::Lookup;
 pub use permissions::check_acts_in_spaces;
 pub use permissions::may_see;
+pub use ports::{is_private_port, port_access};
 pub use receipt::Receipt;

@@ -59,6 +59,12 @@ pub struct Port {
     pub protocol: String,
     /// Who may open it over HTTP.
     pub access: Access,
+    /// The names of further users who may open it over HTTP. If there are any, `access` is `owner`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<String>,
+    /// Whether the template keeps it for the space's users, so that it cannot be shared.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub private: bool,
     /// Its URL; null if it cannot be opened over HTTP.
     pub url: Option<String>,
     /// Whether a program listens on it now. Only the space's users learn that.
@@ -79,6 +85,19 @@ pub struct Port {
 }
 
 impl Port {
+    /// Returns whether others than the space's users may open it.
+    pub fn is_shared(&self) -> bool {
+        self.access != Access::Owner || !self.users.is_empty()
+    }
+
+    /// Tells users who may open it.
+    pub fn visitors(&self) -> String {
+        match self.users.as_slice() {
+            [] => self.access.message().to_owned(),
+            users => format!("{} and {}", self.access.message(), users.join(", ")),
+        }
+    }
+
     /// Returns its URL, unless a browser has no use for that.
     pub fn link(&self) -> Option<&str> {
         self.url.as_deref().filter(|_| !self.lacks_http)

@@ -11,6 +11,8 @@ environment:
 ports:
   editor: 8080/http
   web: 3000/http
+# The editor has a terminal, and no password.
+private_ports: [editor]
 # A stop keeps all files.
 persist: all
 volumes:
@@ -55,4 +57,3 @@ readme: |
   - Keep your work in `/root/project`, or in the checkout of your repository. Everything outside `/root` and the checkout
     is reset by a new image.
   - Let your server listen on port 3000, then open **web**.
-  - **Never make the port `editor` public:** it has no password, and includes a terminal.

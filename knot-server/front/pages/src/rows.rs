@@ -11,6 +11,7 @@ use knot_server_state::{
     access::{
         Caller,
         permissions::{self, SpaceAction},
+        port_access,
     },
     app::{App, cluster::server_id},
 };
@@ -46,7 +47,10 @@ impl ListedSpace {
         let template = app.replica.get(doc.template);
         let template = template.as_deref();
         let home = app.replica.get(server_id(doc.placement.server));
-        let is_public = |port: &String| doc.access_to_port(port) == PortAccess::Public;
+        let is_public = |port: &String| {
+            port.parse()
+                .is_ok_and(|port| port_access(&app.replica, doc, port) == PortAccess::Public)
+        };
         SpaceRow {
             view: Arc::clone(view),
             may,

@@ -8,12 +8,11 @@ use knot_core::{
     model::{self, PortAccess, Protocol},
     replica::Doc,
 };
-use knot_server_http::ports::{
-    editor,
-    resolve::{Rules, access_of},
-};
+use knot_server_http::ports::{editor, resolve::Rules};
 use knot_server_state::{
-    access::{Caller, Lookup, TurnedOff, lookup::user_name, may_enter},
+    access::{
+        Caller, Lookup, TurnedOff, is_private_port, lookup::user_name, may_enter, port_access,
+    },
     app::{App, ports::address::PortName},
 };
 
@@ -56,11 +55,18 @@ async fn with_listeners(app: &App, space: &Doc<model::Space>, listeners: &[Liste
             (_, None) => is_known_without_http(number) || listener.is_some(),
         };
         let protocol = declared.unwrap_or(if lacks_http { Protocol::Tcp } else { Protocol::Http });
+        let access = port_access(&app.replica, space, number);
+        let guests = space.guests_of_port(&number.to_string()).into_iter();
+        let guests = guests.filter(|_| access == PortAccess::Named);
+        let mut users = Vec::from_iter(guests.map(|user| user_name(app, user)));
+        users.sort();
         Port {
             number,
             name: name.cloned(),
             protocol: protocol.to_string(),
-            access: access_to_api(access_of(space, number)),
+            access: access_to_api(access),
+            users,
+            private: is_private_port(&app.replica, space, number),
             url: url(number).filter(|_| {
                 enabled
                     && protocol != Protocol::Udp
@@ -79,6 +85,7 @@ async fn with_listeners(app: &App, space: &Doc<model::Space>, listeners: &[Liste
         .map(|(name, declared)| port(declared.number, Some(name), Some(declared.protocol)))
         .collect();
     let shared = space.port_access.keys().filter_map(|number| number.parse().ok());
+    let shared = shared.filter(|port| port_access(&app.replica, space, *port) != PortAccess::Owner);
     let others: BTreeSet<_> = shared.chain(listeners.iter().map(|one| one.port)).collect();
     let is_declared = |number: u16| {
         declared.values().any(|port| port.number == number && port.protocol != Protocol::Udp)
@@ -102,7 +109,7 @@ async fn with_listeners(app: &App, space: &Doc<model::Space>, listeners: &[Liste
 
 fn access_to_api(access: PortAccess) -> Access {
     match access {
-        PortAccess::Owner => Access::Owner,
+        PortAccess::Owner | PortAccess::Named => Access::Owner,
         PortAccess::SignedIn => Access::SignedIn,
         PortAccess::Public => Access::Public,
     }

@@ -99,6 +99,8 @@ const WITHOUT_STEP: [(&str, &[&str]); 10] = [
             "DELETE /editor",
             "PUT /spaces/{space}/ports/{port}",
             "DELETE /spaces/{space}/ports/{port}",
+            "PUT /spaces/{space}/ports/{port}/users/{user}",
+            "DELETE /spaces/{space}/ports/{port}/users/{user}",
             "PUT /spaces/{space}/forwards/{port}",
             "DELETE /spaces/{space}/forwards/{port}",
         ],

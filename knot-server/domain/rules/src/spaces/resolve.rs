@@ -74,7 +74,7 @@ pub async fn resolve(
 /// Returns the action that sets a key, if the key grants access.
 fn action_of_grant(key: &str) -> Option<SpaceAction> {
     match key.split_once('/')?.0 {
-        "shares" | "port_access" => Some(SpaceAction::Share),
+        "shares" | "port_access" | "port_guests" => Some(SpaceAction::Share),
         "offers" => Some(SpaceAction::Transfer),
         "forwards" => Some(SpaceAction::Forward),
         _ => None,

@@ -23,6 +23,7 @@ const REFERENCES: &[&str] = &[
     "owner",
     "ownership",
     "port_access",
+    "port_guests",
     "shares",
     "space",
     "takeovers_seen",
@@ -112,6 +113,7 @@ impl Successors {
 /// current one.
 fn of_space(space: &Doc<Space>) -> Vec<Uuid> {
     let guests = space.consent.iter().flat_map(|consent| &consent.shared_with);
+    let guests = guests.chain(space.port_guests.keys().map(|guest| &guest.user));
     let users = space.shares.keys().chain(space.offers.keys()).chain(guests);
     let spaces = space.forwards.values().map(|forward| &forward.space).chain(&space.depends_on);
     uuids(users).chain(uuids(spaces)).chain([space.owner().uuid(), space.template.uuid()]).collect()

@@ -332,6 +332,7 @@ fn is_internal(key: &str) -> bool {
             | "restart"
             | "service_restarts"
             | "settled_copies"
+            | "share_numbers"
             | "template_heads"
             | "variables_seen"
     )

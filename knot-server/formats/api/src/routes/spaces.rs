@@ -143,6 +143,10 @@ routes! {
             action("share-port", "share port {port} of space {space} of {owner}");
         UNSHARE_PORT = Delete "/spaces/{space}/ports/{port}",
             action("unshare-port", "unshare port {port} of space {space} of {owner}");
+        ADD_PORT_USER = Put "/spaces/{space}/ports/{port}/users/{user}",
+            action("add-port-user", "share port {port} of space {space} of {owner} with {user}");
+        REMOVE_PORT_USER = Delete "/spaces/{space}/ports/{port}/users/{user}",
+            action("remove-port-user", "remove {user} from port {port} of space {space} of {owner}");
         SET_FORWARD = Put "/spaces/{space}/forwards/{port}",
             action("set-forward", "set the forward on port {port} of space {space} of {owner}"),
             describe(&[("port", "The local port, on the space's loopback address.")]);

@@ -19,7 +19,7 @@ use knot_server_http::{
         json::Json,
         list::ListQuery,
     },
-    ports::sharing,
+    ports::sharing::{self, Visitors},
 };
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
@@ -41,13 +41,23 @@ handlers! {
     /// Lists the ports of a space, their URLs, and who may open them over HTTP.
     LIST_PORTS => list { responses((status = 200, body = Ports)) }
 
-    /// Sets who may open a port of a space over HTTP.
+    /// Sets who may open a port of a space over HTTP. It removes the port's named users.
     SHARE_PORT => share { request_body = SharePort, responses((status = 200, body = Space)) }
 
     /// Restricts a port of a space to the space's users.
     ///
     /// This overrides concurrent requests on other servers.
     UNSHARE_PORT => unshare { responses((status = 200, body = Space)) }
+
+    /// Lets a user open a port of a space over HTTP, and nothing else of the space.
+    ///
+    /// If the port was open to all users or to anyone, that ends.
+    ADD_PORT_USER => add_user { responses((status = 200, body = Space)) }
+
+    /// Removes a named user of a port, and ends that user's connections to it.
+    ///
+    /// This overrides concurrent requests on other servers.
+    REMOVE_PORT_USER => remove_user { responses((status = 200, body = Space)) }
 
     /// Forwards a port of a space to a port of another space.
     ///
@@ -87,10 +97,37 @@ async fn share(
     PathParam((key, port)): PathParam<(String, String)>,
     Body(SharePort { access }): Body<SharePort>,
 ) -> SpaceResult {
-    let space = Lookup::new(&app).find_for(&caller, &key, SpaceAction::Share)?;
-    let ports = seen_by(&app, &caller, &space).await;
+    share_with(&app, &caller, &key, &port, Visitors::All(access)).await
+}
+
+async fn add_user(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, port, user)): PathParam<(String, String, String)>,
+) -> SpaceResult {
+    share_with(&app, &caller, &key, &port, Visitors::User(&user)).await
+}
+
+async fn share_with(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    port: &str,
+    visitors: Visitors<'_>,
+) -> SpaceResult {
+    let space = Lookup::new(app).find_for(caller, key, SpaceAction::Share)?;
+    let ports = seen_by(app, caller, &space).await;
     // This checks the right again, after the wait for the agent.
-    let committed = sharing::share(&app, &caller, &key, &port, access, &ports).await?;
+    let committed = sharing::share(app, caller, key, port, visitors, &ports).await?;
+    respond(app, caller, StatusCode::OK, &committed)
+}
+
+async fn remove_user(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, port, user)): PathParam<(String, String, String)>,
+) -> SpaceResult {
+    let committed = sharing::unshare_with(&app, &caller, &key, &port, &user).await?;
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 

@@ -84,7 +84,7 @@ pub(super) fn accept_ticket(
         let session =
             auth::ports::read_ticket(&app.keys, &query.ticket, resolved.space_port(), ties, now)?;
         let caller = Caller::with(app, session).ok()?;
-        may_open(app, Some(&caller), &resolved.space, resolved.access)
+        may_open(app, Some(&caller), &resolved.space, resolved.port.number)
             .then_some((session, resolved.space_port()))
     });
     let failed = || {
@@ -142,7 +142,9 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
     };
     let path = to.path_and_query().map_or("/", |path| path.as_str());
     let resolved = match request::resolve_port(app, &target).await {
-        Ok(resolved) if may_open(app, Some(&caller), &resolved.space, resolved.access) => resolved,
+        Ok(resolved) if may_open(app, Some(&caller), &resolved.space, resolved.port.number) => {
+            resolved
+        }
         Err(PortError::Closed(space, reply)) if may_enter(app, &caller, &space) => {
             return Err(reply);
         }

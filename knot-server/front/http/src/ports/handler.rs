@@ -121,7 +121,7 @@ impl Ports {
         };
         let caller = auth.caller();
         let allowed =
-            resolved.as_ref().is_ok_and(|one| may_open(app, caller, &one.space, one.access));
+            resolved.as_ref().is_ok_and(|one| may_open(app, caller, &one.space, one.port.number));
         let is_own = matches!(&resolved, Err(PortError::Closed(space, _))
             if caller.is_some_and(|one| may_enter(app, one, space)));
         if !allowed
@@ -166,7 +166,7 @@ impl Ports {
         };
         let auth = match auth {
             RequestAuth::Pass(_) if !origins::is_allowed(&parts, &url.origin(), is_trusted) => {
-                if !may_open(app, None, &resolved.space, resolved.access) {
+                if !may_open(app, None, &resolved.space, resolved.port.number) {
                     let detail = "A page of another origin sent this request with your sign-in. Open the port \
                                   by its address.";
                     return Err(ErrorReply::new(

@@ -66,10 +66,9 @@ pub(super) async fn redirection(
             // A new name may be meant to hide a public port.
             None => is_vacant && !is_renamed,
         };
-        may_learn && may_open(app, caller, &port.space, port.access)
+        may_learn && may_open(app, caller, &port.space, port.port.number)
     };
-    let ResolvedPort { space, port, .. } =
-        ports(app, target).await.into_iter().find(is_meant)?.port;
+    let ResolvedPort { space, port } = ports(app, target).await.into_iter().find(is_meant)?.port;
     let (name, owner) = (Lookup::new(app).space_name(&space), user_name(app, space.owner()));
     let mut base = app.ports()?.port_url(port.number, space.id(), &name, &owner)?;
     if let Some(Address::Alternative { name: alternative, .. }) = &target.address {

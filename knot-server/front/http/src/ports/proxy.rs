@@ -37,7 +37,7 @@ use super::{
     pages::ErrorReply,
     pool::{self, Pool, PoolKey},
     request::ResolvedPort,
-    resolve::{Rules, access_of, may_open},
+    resolve::{Rules, may_open},
     revocable::{Counted, Revocable},
     start::{self, sentence, with_space_link},
 };
@@ -234,7 +234,7 @@ async fn access_lost(app: &App, mut caller: Option<Caller>, space_port: SpacePor
             let Some(now) = before.now(app) else { return };
             caller = Some(now);
         }
-        if !may_open(app, caller.as_ref(), &space, access_of(&space, space_port.port)) {
+        if !may_open(app, caller.as_ref(), &space, space_port.port) {
             return;
         }
         if space_port.port == editor::PORT {

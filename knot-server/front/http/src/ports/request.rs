@@ -9,10 +9,7 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
-use knot_core::{
-    model::{PortAccess, Space},
-    replica::Doc,
-};
+use knot_core::{model::Space, replica::Doc};
 use knot_server_state::{
     access::Lookup,
     app::{
@@ -26,7 +23,7 @@ use knot_server_state::{
 use super::{
     editor,
     pages::ErrorReply,
-    resolve::{HttpPort, Rules, access_of, find},
+    resolve::{HttpPort, Rules, find},
 };
 
 /// Name of the cookie that holds a pass, without the prefixes that browsers treat specially.
@@ -74,11 +71,10 @@ impl PortRequest {
     }
 }
 
-/// A port that exists and may be opened, and who may open it.
+/// A port that exists and may be opened.
 pub(super) struct ResolvedPort {
     pub(super) space: Doc<Space>,
     pub(super) port: HttpPort,
-    pub(super) access: PortAccess,
 }
 
 impl ResolvedPort {
@@ -167,17 +163,14 @@ pub(super) async fn resolve_in(
             ));
         }
         let port = HttpPort { number: editor::PORT, tls: false };
-        return Ok(ResolvedPort { space, port, access: PortAccess::Owner });
+        return Ok(ResolvedPort { space, port });
     }
     let rules = match Rules::of(&app.replica, &space).await {
         Ok(rules) => rules,
         Err(off) => return Err(PortError::Closed(space, reply(off.to_string()))),
     };
     match rules.http_port(&name) {
-        Some(port) => {
-            let access = access_of(&space, port.number);
-            Ok(ResolvedPort { space, port, access })
-        }
+        Some(port) => Ok(ResolvedPort { space, port }),
         None => {
             let name = match name {
                 PortName::Number(number) => number.to_string(),

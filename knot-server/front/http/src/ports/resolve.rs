@@ -55,28 +55,19 @@ pub(crate) fn find(app: &App, address: &Address) -> Option<(Doc<Space>, PortName
     }
 }
 
-/// Returns who may open a port of a space over HTTP.
-pub fn access_of(space: &Space, port: u16) -> PortAccess {
-    if port == 0 { PortAccess::Owner } else { space.access_to_port(&port.to_string()) }
-}
-
-/// Whether a caller may open a port with this access setting.
-pub(crate) fn may_open(
-    app: &App,
-    caller: Option<&Caller>,
-    space: &Space,
-    access: PortAccess,
-) -> bool {
-    match access {
-        PortAccess::Public if grants_hold(&app.replica, space) => true,
-        PortAccess::SignedIn
-            if grants_hold(&app.replica, space)
-                && caller.is_some_and(|caller| !caller.is_confined()) =>
-        {
-            true
+/// Whether a caller may open a port of a space over HTTP.
+pub(crate) fn may_open(app: &App, caller: Option<&Caller>, space: &Space, port: u16) -> bool {
+    let user = caller.filter(|caller| !caller.is_confined()).map(|caller| caller.user);
+    let is_granted = match access::port_access(&app.replica, space, port) {
+        PortAccess::Owner => false,
+        PortAccess::Named => {
+            user.is_some_and(|user| space.guests_of_port(&port.to_string()).contains(&user))
         }
-        _ => caller.is_some_and(|caller| may_enter(app, caller, space)),
-    }
+        PortAccess::SignedIn => user.is_some(),
+        PortAccess::Public => true,
+    };
+    (is_granted && grants_hold(&app.replica, space))
+        || caller.is_some_and(|caller| may_enter(app, caller, space))
 }
 
 /// Whether ports of one space may be forwarded to another: if it reaches that one, or if that one is

@@ -2,13 +2,18 @@
 
 use knot_api::ports::{Access, Ports, SetForward};
 use knot_core::{
-    model::{self, PortAccess, PortGrant, Space},
+    model::{self, PortAccess, PortGrant, PortGuest, Space},
     names::Purpose,
     replica::{Committed, Doc},
 };
 use knot_server_rules::spaces::{change, confined};
 use knot_server_state::{
-    access::{Caller, Lookup, TurnedOff, permissions::SpaceAction},
+    access::{
+        Caller, Lookup, TurnedOff, is_private_port,
+        lookup::{find_user, find_user_id},
+        permissions::SpaceAction,
+        port_access,
+    },
     app::{App, ports::address::PortName},
     problem::{Code, Problem},
 };
@@ -17,6 +22,17 @@ use super::resolve::{Rules, may_forward};
 
 /// Maximum number of shared ports, and of forwarded ports, per space.
 const MAX_ENTRIES: usize = 200;
+/// Maximum number of named users of all ports of a space.
+const MAX_GUESTS: usize = 1_000;
+
+/// Those with whom a port is shared.
+#[derive(Clone, Copy, Debug)]
+pub enum Visitors<'a> {
+    /// These, in place of all others.
+    All(Access),
+    /// The user with this name or id, and those who are named already. It ends any wider access.
+    User(&'a str),
+}
 
 /// Sets who may open a port of a space over HTTP. If `ports` shows a service on it, the number stays with that service.
 pub async fn share(
@@ -24,7 +40,7 @@ pub async fn share(
     caller: &Caller,
     key: &str,
     port: &str,
-    access: Access,
+    visitors: Visitors<'_>,
     ports: &Ports,
 ) -> Result<Committed<Space>, Problem> {
     let space = Lookup::new(app).find_for(caller, key, SpaceAction::Share)?;
@@ -34,16 +50,56 @@ pub async fn share(
     let mut listed = ports.ports.iter().filter(|one| one.number == number);
     let service =
         listed.find_map(|one| Some(format!("{}:{}", one.service.as_ref()?, one.service_port?)));
-    let number = number.to_string();
-    if !space.port_access.contains_key(&number) && space.port_access.len() >= MAX_ENTRIES {
+    let (access, guest) = match visitors {
+        Visitors::All(Access::Owner) => return end_sharing(app, caller, &space, number).await,
+        Visitors::All(Access::SignedIn) => (PortAccess::SignedIn, None),
+        Visitors::All(Access::Public) => (PortAccess::Public, None),
+        Visitors::User(user) => (PortAccess::Named, Some(new_guest(app, &space, number, user)?)),
+    };
+    if is_private_port(&app.replica, &space, number) {
+        let detail = format!(
+            "cannot share port {number}: the template keeps it for the users of {}; share the space instead",
+            space.name
+        );
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    let text = number.to_string();
+    if !space.port_access.contains_key(&text) && space.port_access.len() >= MAX_ENTRIES {
         return Err(too_many());
     }
-    let access = match access {
-        Access::Owner => PortAccess::Owner,
-        Access::SignedIn => PortAccess::SignedIn,
-        Access::Public => PortAccess::Public,
+    let committed = change(app, caller, &space, move |edit| {
+        let (before, ownership) = (edit.access_to_port(&text), edit.ownership);
+        if let Some(service) = service {
+            edit.put(Space::port_services, &text, service);
+        } else if before == PortAccess::Owner {
+            edit.remove_entry(Space::port_services, &text);
+        }
+        // Names from an earlier time must not count again.
+        if (before, access) != (PortAccess::Named, PortAccess::Named) {
+            edit.retain_keys(Space::port_guests, |one| one.port != number);
+        }
+        if let Some(guest) = guest {
+            edit.put(Space::port_guests, &guest, ownership);
+        }
+        edit.put(Space::port_access, &text, PortGrant { access, ownership });
+    })
+    .await?;
+    let with = guest.map(|guest| tracing::field::display(guest.user));
+    tracing::info!(space = %space.id(), port = number, %access, with, by = %caller.user, "port access changed");
+    Ok(committed)
+}
+
+fn new_guest(app: &App, space: &Space, port: u16, user: &str) -> Result<PortGuest, Problem> {
+    let user = find_user(app, user)?;
+    let guest = PortGuest { port, user: user.id() };
+    let why = if guest.user == space.owner() {
+        format!("{} owns the space: choose another user", user.name)
+    } else if !space.port_guests.contains_key(&guest) && space.port_guests.len() >= MAX_GUESTS {
+        format!("the ports of the space have {MAX_GUESTS} named users already: remove one first")
+    } else {
+        return Ok(guest);
     };
-    set_access(app, caller, &space, number, access, service).await
+    Err(Problem::new(Code::InvalidValue, why))
 }
 
 /// Restricts a port of a space to the space's users.
@@ -54,46 +110,68 @@ pub async fn unshare(
     port: &str,
 ) -> Result<Committed<Space>, Problem> {
     let space = Lookup::new(app).find_for(caller, key, SpaceAction::Share)?;
-    // By number, this also works for ports that the template no longer declares.
-    let number = match PortName::parse(port) {
-        Some(PortName::Number(number)) => Some(number),
-        Some(name) => Rules::of(&app.replica, &space)
-            .await
-            .map_err(disabled)?
-            .http_port(&name)
-            .map(|port| port.number),
-        None => None,
-    };
-    let number = number.ok_or_else(|| port_closed(port))?.to_string();
-    set_access(app, caller, &space, number, PortAccess::Owner, None).await
+    end_sharing(app, caller, &space, number_of(app, &space, port).await?).await
 }
 
-async fn set_access(
+/// Removes a named user of a port. It fails if the user could open the port all the same, because all users can.
+pub async fn unshare_with(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    port: &str,
+    user: &str,
+) -> Result<Committed<Space>, Problem> {
+    let space = Lookup::new(app).find_for(caller, key, SpaceAction::Share)?;
+    let port = number_of(app, &space, port).await?;
+    let guest = PortGuest { port, user: find_user_id(app, user)? };
+    if matches!(port_access(&app.replica, &space, port), PortAccess::SignedIn | PortAccess::Public)
+    {
+        let detail = format!(
+            "cannot remove one user: every user can open port {port}; unshare the port, or share it with named users"
+        );
+        return Err(Problem::new(Code::InvalidValue, detail));
+    }
+    let committed = change(app, caller, &space, move |edit| {
+        edit.remove_entry(Space::port_guests, &guest);
+        // The entry may exist only on servers that are unreachable.
+        edit.force();
+    })
+    .await?;
+    tracing::info!(space = %space.id(), port, with = %guest.user, by = %caller.user, "port no longer shared with a user");
+    Ok(committed)
+}
+
+/// By number, this also finds ports that the template no longer declares.
+async fn number_of(app: &App, space: &Space, port: &str) -> Result<u16, Problem> {
+    let number = match PortName::parse(port) {
+        Some(PortName::Number(number)) => Some(number),
+        Some(name) => {
+            let rules = Rules::of(&app.replica, space).await.map_err(disabled)?;
+            rules.http_port(&name).map(|port| port.number)
+        }
+        None => None,
+    };
+    number.ok_or_else(|| port_closed(port))
+}
+
+async fn end_sharing(
     app: &App,
     caller: &Caller,
     space: &Doc<Space>,
-    number: String,
-    access: PortAccess,
-    service: Option<String>,
+    port: u16,
 ) -> Result<Committed<Space>, Problem> {
-    let port = number.clone();
     let committed = change(app, caller, space, move |edit| {
-        let is_private = [access, edit.access_to_port(&number)].contains(&PortAccess::Owner);
-        if let Some(service) = service.filter(|_| access != PortAccess::Owner) {
-            edit.put(Space::port_services, &number, service);
-        } else if is_private && edit.port_services.contains_key(&number) {
-            edit.remove_entry(Space::port_services, &number);
+        let text = port.to_string();
+        if edit.port_services.contains_key(&text) {
+            edit.remove_entry(Space::port_services, &text);
         }
-        if access == PortAccess::Owner {
-            // In the document, removals override concurrent changes, even those that have not arrived.
-            edit.remove_entry(Space::port_access, &number);
-            edit.force();
-        } else {
-            let ownership = edit.ownership;
-            edit.put(Space::port_access, &number, PortGrant { access, ownership });
-        }
+        edit.retain_keys(Space::port_guests, |one| one.port != port);
+        // In the document, removals override concurrent changes, even those that have not arrived.
+        edit.remove_entry(Space::port_access, &text);
+        edit.force();
     })
     .await?;
+    let access = PortAccess::Owner;
     tracing::info!(space = %space.id(), port, %access, by = %caller.user, "port access changed");
     Ok(committed)
 }

@@ -183,6 +183,7 @@ fn is_known(kind: &str, field: &str) -> bool {
             "restored_copy",
             "restored_from",
             "settled_copies",
+            "share_numbers",
             "takeovers_seen",
             "template_heads",
             "variables_seen",

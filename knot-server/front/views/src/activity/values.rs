@@ -61,6 +61,9 @@ pub(super) fn element(
 ) -> Option<String> {
     let shown = match (kind, field, value) {
         ("space", "shares" | "offers", _) | ("group", "members", _) => name::<User>(entry, names),
+        ("space", "port_guests", _) => entry.split_once('/').and_then(|(port, user)| {
+            Some(format!("{} on port {port}", name::<User>(user, names)?))
+        }),
         ("space", "depends_on", _) => name::<Space>(entry, names),
         ("secret", "templates", _) => {
             name::<Template>(entry, names).map(|name| format!("template:{name}"))

@@ -124,6 +124,8 @@ pub(crate) fn ports() -> Ports {
         name: url.map(|_| HOSTILE.to_owned()),
         protocol: HOSTILE.to_owned(),
         access,
+        users: Vec::from_iter((access == Access::Owner).then(|| HOSTILE.to_owned())),
+        private: false,
         url: url.map(str::to_owned),
         listens: url.is_some(),
         program: Some(HOSTILE.to_owned()),
