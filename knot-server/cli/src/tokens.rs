@@ -24,7 +24,7 @@ pub(crate) enum Command {
         scopes: Vec<String>,
         #[command(flatten)]
         limits: Limits,
-        /// Number of days until the token expires, at most 3650 [default: never]
+        /// Number of days until the token expires, at most 3650 [default: 90]
         #[arg(long, value_name = "N", value_parser = super::input::parse_days)]
         days: Option<u32>,
     },
@@ -112,9 +112,6 @@ async fn create(context: &Context, request: &CreateToken) -> Result<(), Failure>
         };
         eprintln!("knot: created {name} for {scopes}; it {expires}, and is not shown again");
     }
-    if let Some(limits) = &request.confined {
-        warn_of_open_templates(&client, &limits.templates).await;
-    }
     Ok(())
 }
 
@@ -174,20 +171,6 @@ async fn name_running_spaces(client: &Client, token: &str, owner: &Owner) {
         } else if space.enterable || !space.home_reachable {
             eprintln!(
                 "knot: the token's commands may run in {name} until its server has stopped it"
-            );
-        }
-    }
-}
-
-/// Warns of the templates of a new confined token that have no `outgoing`.
-async fn warn_of_open_templates(client: &Client, names: &[String]) {
-    for name in names {
-        let found =
-            client.get::<knot_api::Template>(&routes::GET_TEMPLATE.at([name.as_str()])).await;
-        if found.is_ok_and(|template| template.value.outgoing.is_none()) {
-            eprintln!(
-                "knot: warning: spaces of {} may connect to any host; an admin can add `outgoing` to the template",
-                clean(name)
             );
         }
     }

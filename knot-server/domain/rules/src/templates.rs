@@ -68,6 +68,7 @@ pub async fn apply(app: &App, caller: &Caller, text: &str) -> Result<Written, Pr
         Err(LookupError::NotFound(_)) => None,
         Err(error) => return Err(lookup_problem("template", &error)),
     };
+    before.map_or(Ok(()), |before| parsed.check_replaces(before))?;
     store(app, caller, before, parsed).await
 }
 
@@ -111,7 +112,12 @@ async fn parse_as(
 
 /// Checks a file against other documents, and fills in the ids of its groups.
 pub(crate) fn complete(app: &App, parsed: &mut template_file::ParsedFile) -> Result<(), Problem> {
-    let (groups, unknown) = group_ids(app, &parsed.groups);
+    let (groups, mut unknown) = group_ids(app, &parsed.groups);
+    if parsed.says_all_groups && !group_ids(app, &["all".to_owned()]).0.is_empty() {
+        let message =
+            "a group has the name all: write `[all]` for that group, or `\"*\"` for all users";
+        unknown.push(Violation { field: "groups".to_owned(), message: message.to_owned() });
+    }
     parsed.template.groups = groups;
     Ok(parsed.check(violations_here(app, &parsed.template).into_iter().chain(unknown).collect())?)
 }

@@ -7,8 +7,25 @@ use knot_templates::{
     rules::Violation,
 };
 
-/// Returns the field with which the spaces of a template could reach other spaces of their owner.
+/// Returns why a template cannot confine its spaces, with the field that causes it.
 pub(crate) fn violation(template: &Template) -> Option<Violation> {
+    way_to_spaces(template).or_else(|| way_to_hosts(template))
+}
+
+/// Returns a violation if the spaces of a template could reach any host, and no admin has said so.
+fn way_to_hosts(template: &Template) -> Option<Violation> {
+    (!template.limits_outgoing() && template.outgoing_any.is_none()).then(|| Violation {
+        field: "outgoing".to_owned(),
+        message: format!(
+            "the template {} has no `outgoing`, so a confined space could send data to any host: ask an \
+             admin to list the hosts there, or to write `outgoing: any`",
+            template.name
+        ),
+    })
+}
+
+/// Returns the field with which the spaces of a template could reach other spaces of their owner.
+fn way_to_spaces(template: &Template) -> Option<Violation> {
     let (field, what) = match template.platform.parse() {
         Ok(Platform::Docker | Platform::Podman | Platform::Local) => way_out(template)?,
         Ok(Platform::Nomad | Platform::Manual) | Err(_) => {

@@ -29,12 +29,13 @@ use knot_engine::{
 use knot_facts::{
     failure::Failure, image_stock::Role, resolved_template::ResolvedTemplate, systems::key_of,
 };
+use knot_templates::registry_of;
 
 pub(crate) use self::arrival::Arrival;
 use self::holders::Holder;
 pub use self::stream::ImageRequest;
 pub(crate) use self::{keep::keep_images, needs::publish_needs, stream::serve};
-use crate::context::{Context, own_images::registry_of, rounds::Rounds};
+use crate::context::{Context, rounds::Rounds};
 
 /// How long changes are collected for one round.
 const PAUSE: Duration = Duration::from_secs(1);

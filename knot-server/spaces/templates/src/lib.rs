@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+mod image;
 mod platform;
 pub mod powers;
 pub mod render;
@@ -11,4 +12,5 @@ pub mod rules;
 pub mod template_file;
 pub mod validity;
 
+pub use image::registry_of;
 pub use platform::{ParsePlatformError, Platform};

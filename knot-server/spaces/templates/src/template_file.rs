@@ -1,7 +1,7 @@
 //! Template files: the YAML format in which users write and export templates.
 //!
-//! A file describes the complete template; fields that it leaves out become empty. Errors name the
-//! line, column and field. The rules are those of [`validity::violations`], which each start
+//! A file describes the complete template; fields that it leaves out become empty, but it must not leave out
+//! [`limits`] on access. Errors name the line, column and field. The rules are those of [`validity::violations`], which each start
 //! checks too.
 
 mod comments;
@@ -11,6 +11,7 @@ mod extensions;
 mod fields;
 mod folding;
 mod form;
+pub mod limits;
 mod lists;
 mod locations;
 pub mod notation;
@@ -21,13 +22,15 @@ mod services;
 mod structure;
 mod words;
 
+use std::collections::BTreeSet;
+
 use knot_core::model::Template;
 use knot_input::text;
 use knot_yaml::Problem;
 use serde_saphyr::{Error, Location, Options};
 
-use self::{extensions::File, locations::Node};
-use crate::{rules::Violation, validity};
+use self::{extensions::File, fields::Groups, locations::Node};
+use crate::{registry_of, rules::Violation, validity};
 
 pub use convert::{MAX_README_LEN, Password};
 pub use error::{InvalidFile, SourceLocation};
@@ -48,6 +51,10 @@ pub struct ParsedFile {
     pub password: Option<Password>,
     /// The names of the groups that may use the template, whose ids are missing in `template`.
     pub groups: Vec<String>,
+    /// Whether the file says `groups: all`, which could also be the name of a group.
+    pub says_all_groups: bool,
+    /// The limits about which the file says something.
+    stated: BTreeSet<String>,
     text: String,
 }
 
@@ -72,10 +79,18 @@ pub fn parse(text: &str) -> Result<ParsedFile, InvalidFile> {
     if let Some(position) = folding::joined_line(text, || nodes(text)) {
         return Err(located(text, Problem::at(text, position, folding::REMEDY)));
     }
-    let listed = form.groups.clone();
+    let listed = form.groups.as_ref().and_then(Groups::names);
+    let (says_all_groups, stated) =
+        (form.groups.as_ref().is_some_and(Groups::is_all), limits::stated(&form));
     let groups = listed.clone().unwrap_or_default();
-    let read =
-        |template, password| ParsedFile { template, password, groups, text: text.to_owned() };
+    let read = |template, password| ParsedFile {
+        template,
+        password,
+        groups,
+        says_all_groups,
+        stated,
+        text: text.to_owned(),
+    };
     match convert::template(form) {
         Ok((template, password)) => {
             let mut read = read(template, password);
@@ -92,6 +107,36 @@ pub fn parse(text: &str) -> Result<ParsedFile, InvalidFile> {
 }
 
 impl ParsedFile {
+    /// Checks that the file widens nothing of a stored template in silence.
+    ///
+    /// # Errors
+    /// It leaves out [`limits`], or would send the stored password to another registry.
+    pub fn check_replaces(&self, stored: &Template) -> Result<(), InvalidFile> {
+        let mut lifted = limits::lifted(stored, &self.template);
+        lifted.retain(|one| !self.stated.contains(&one.field));
+        let list = |part: fn(&limits::Lifted) -> &str| {
+            Vec::from_iter(lifted.iter().map(|one| format!("`{}`", part(one)))).join(", ")
+        };
+        if !lifted.is_empty() {
+            return Err(InvalidFile::new(format!(
+                "the file leaves out {}, which would widen access to the template {}: copy that from \
+                 the template's current file, or else write {}",
+                list(|one| &one.field),
+                stored.name,
+                list(|one| &one.words)
+            )));
+        }
+        let is_misdirected = self.password == Some(Password::Unchanged)
+            && stored.registry_password.is_some()
+            && registry_of(&stored.image) != registry_of(&self.template.image);
+        let violation = is_misdirected.then(|| Violation {
+            field: "registry_password".to_owned(),
+            message: "the stored password is for another registry: enter the password of this one"
+                .to_owned(),
+        });
+        self.check(Vec::from_iter(violation))
+    }
+
     /// Returns an error for the violation that comes first in the file, if there are any.
     ///
     /// # Errors

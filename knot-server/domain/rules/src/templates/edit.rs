@@ -111,6 +111,7 @@ pub(crate) fn changes(
     base: &Base,
     parsed: ParsedFile,
 ) -> Result<Writes, Problem> {
+    parsed.check_replaces(&base.document())?;
     let ParsedFile { template: mut wanted, password, .. } = parsed;
     let stored = match password {
         Some(Password::Unchanged) => base.document::<Template>().registry_password,

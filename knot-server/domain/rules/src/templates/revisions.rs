@@ -17,7 +17,7 @@ use knot_server_state::{
     app::App,
     problem::{Code, Problem},
 };
-use knot_templates::validity;
+use knot_templates::{template_file::limits, validity};
 
 use super::{Written, deleted_groups, outcome, violations_here, write::put};
 use crate::merge::with_history;
@@ -25,7 +25,7 @@ use crate::merge::with_history;
 /// Minimum number of digits that identify a revision.
 const MIN_REVISION_DIGITS: usize = 6;
 
-/// Makes a template equal to one of its revisions, except for its name.
+/// Makes a template equal to one of its revisions, except for its name. It lifts no limit on access.
 pub async fn revert(
     app: &App,
     caller: &Caller,
@@ -58,6 +58,15 @@ pub async fn revert(
             format!(
                 "cannot restore this revision: the group {group} was deleted; choose another one, or \
                  apply a file"
+            ),
+        ));
+    }
+    if let Some(limits::Lifted { field, words }) = limits::lifted(&template, &restored).first() {
+        return Err(Problem::new(
+            Code::InvalidTemplate,
+            format!(
+                "cannot restore this revision: it lacks `{field}`, which would widen access; edit the \
+                 template instead, or first write `{words}` there"
             ),
         ));
     }

@@ -54,6 +54,7 @@ fn rule(kind: Kind, key: &str, extent: Extent) -> Rule {
         | ("user", "totp" | "ended_sessions" | "external_id" | "external_name")
         | ("space", "desired_after" | "template_heads" | "variables_seen") => Rule::Keep,
         ("user", "disabled" | "resets" | "sign_outs" | "takeovers")
+        | ("template", "outgoing_limited" | "disabled_features" | "private_ports")
         | ("role", "second_factor")
         | ("provider", "former_users")
         | ("server" | "session-key", "retired" | "compromised")

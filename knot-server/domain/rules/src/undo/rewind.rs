@@ -326,6 +326,7 @@ fn is_internal(key: &str) -> bool {
             | "former_names"
             | "former_owners"
             | "port_services"
+            | "provider_sign_in"
             | "rebuild"
             | "rebuilt"
             | "recoveries"

@@ -45,7 +45,8 @@ handlers! {
 
     /// Creates or updates a template from a template file. Requires admin rights.
     ///
-    /// The file describes the complete template: fields that it leaves out are emptied.
+    /// The file describes the complete template: fields that it leaves out are emptied. It is refused if
+    /// that would lift a limit on access, which takes words such as `groups: all` or `outgoing: any`.
     APPLY_TEMPLATE => apply {
         request_body(content = Object, content_type = "application/yaml"),
         responses((status = 200, body = AppliedTemplate)),

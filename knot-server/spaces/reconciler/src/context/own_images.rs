@@ -111,14 +111,6 @@ fn space_of(image: &OwnImage) -> Option<Id<Space>> {
     id.parse().ok().map(Id::from_uuid)
 }
 
-/// Returns the host in the name of an image; `None` for the default registry.
-pub(crate) fn registry_of(image: &str) -> Option<&str> {
-    image
-        .split_once('/')
-        .map(|(host, _)| host)
-        .filter(|host| host.contains(['.', ':']) || *host == "localhost")
-}
-
 /// Provides the image of a container, and looks a `user` up in it. An empty one stands for the image's own.
 /// Returns the image's id.
 pub(crate) async fn check_image(

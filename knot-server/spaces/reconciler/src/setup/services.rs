@@ -10,6 +10,7 @@ use knot_core::{
 };
 use knot_devcontainer::{Conduct, Health, Networking};
 use knot_engine::{Check, InstanceSpec, Mount, ServiceSpec};
+use knot_templates::registry_of;
 
 use super::{
     Setup,
@@ -19,7 +20,7 @@ use super::{
     service_reports::STEP,
     starter::Dependencies,
 };
-use crate::context::own_images::{self, registry_of};
+use crate::context::own_images;
 
 /// Maximum number of further names of a service in a record.
 const MAX_ALIASES: usize = 16;

@@ -9,7 +9,7 @@ use knot_core::{
 use knot_input::{keyword, outgoing::Entry, path, repository::Prefix};
 
 use super::{
-    fields::{Bytes, Command, Cpus, Duration, FullVolume, Volume},
+    fields::{Bytes, Command, Cpus, Duration, FullVolume, Groups, Volume},
     form::{Backup, Features, Form, Health, Parameter, Registry, Schedule},
     words,
 };
@@ -38,7 +38,7 @@ pub(super) struct InvalidValue(pub(super) String, pub(super) String);
 pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), InvalidValue> {
     let pull = form.pull.as_deref().map(words::pull_policy).transpose();
     let persist = form.persist.as_deref().map(words::persist).transpose();
-    let capabilities = form.capabilities.iter().map(|name| keyword::capability(name));
+    let capabilities = form.capabilities.iter().flatten().map(|name| keyword::capability(name));
     let mounts =
         form.mounts.iter().map(|(at, source)| (path::normal(at), path::mount_source(source)));
     let outgoing = form.outgoing.as_deref().map(outgoing).transpose()?.flatten();
@@ -76,19 +76,20 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         startup_script: form.startup_script.unwrap_or_default(),
         startup_timeout: form.startup_timeout.map(|time| time.0),
         shutdown_script: form.shutdown_script.unwrap_or_default(),
-        everybody: form.groups.is_none().then_some(true),
-        zones: set(form.zones, "zones")?,
+        everybody: form.groups.as_ref().and_then(Groups::names).is_none().then_some(true),
+        zones: set(form.zones.unwrap_or_default(), "zones")?,
         idle_timeout: form.idle_timeout.map(|time| time.0),
         max_uptime: form.max_uptime.map(|time| time.0),
         max_postponement: form.max_postponement.map(|time| time.0),
         max_ttl: form.max_ttl.map(|time| time.0),
         delete_after: form.delete_after.map(|time| time.0),
         outgoing_limited: outgoing.is_some(),
+        outgoing_any: (form.outgoing.is_some() && outgoing.is_none()).then_some(true),
         outgoing: outgoing.unwrap_or_default(),
         agent_links: form.agent_links,
         start_on_connect: form.start_on_connect,
         start_on_visit: form.start_on_visit,
-        retired: form.retired,
+        retired: form.retired.unwrap_or_default(),
         ..Template::default()
     };
     for (name, text) in form.ports {
@@ -157,7 +158,8 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
 /// Converts a template into the file that describes it.
 pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
     let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-    let list = |set: &BTreeSet<String>| set.iter().cloned().collect();
+    let list = |set: &BTreeSet<String>| Vec::from_iter(set.iter().cloned());
+    let optional_list = |set: &BTreeSet<String>| (!set.is_empty()).then(|| list(set));
     let time = |seconds: Option<u64>| seconds.map(Duration);
     let volume = |(name, path): (&String, &String)| {
         let full = FullVolume {
@@ -205,7 +207,7 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         shm_size: template.shm_size.map(Bytes),
         cpus: template.millicpus.map(Cpus),
         max_processes: template.max_processes,
-        capabilities: list(&template.capabilities),
+        capabilities: optional_list(&template.capabilities),
         devices: list(&template.devices),
         runtime: non_empty(&template.runtime),
         privileged: template.privileged,
@@ -224,8 +226,8 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         startup_script: non_empty(&template.startup_script),
         startup_timeout: time(template.startup_timeout),
         shutdown_script: non_empty(&template.shutdown_script),
-        groups,
-        zones: list(&template.zones),
+        groups: groups.map(Groups::List),
+        zones: optional_list(&template.zones),
         features: features(template),
         health: Some(Health {
             check: non_empty(&template.health),
@@ -241,7 +243,10 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         max_postponement: time(template.max_postponement),
         max_ttl: time(template.max_ttl),
         delete_after: time(template.delete_after),
-        outgoing: template.limits_outgoing().then(|| list(&template.outgoing)),
+        outgoing: match template.limits_outgoing() {
+            true => Some(list(&template.outgoing)),
+            false => template.outgoing_any.map(|_| vec!["any".to_owned()]),
+        },
         backup: Some(Backup {
             enabled: template.backup_disabled.then_some(false),
             keepers: template.keepers_disabled.then_some(false),
@@ -254,7 +259,7 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         agent_links: template.agent_links,
         start_on_connect: template.start_on_connect,
         start_on_visit: template.start_on_visit,
-        retired: template.retired,
+        retired: template.retired.then_some(true),
     }
 }
 

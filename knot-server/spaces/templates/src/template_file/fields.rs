@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use knot_input::{Invalid, duration, size};
+use knot_input::{Invalid, duration, keyword, size};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use utoipa::ToSchema;
 
@@ -41,6 +41,53 @@ pub(super) enum OutgoingForm {
     Word(String),
     /// Names, addresses and networks, each with a port or for all ports.
     List(Vec<String>),
+}
+
+/// The groups that may use a template.
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum Groups {
+    /// `all` or "*" for all users, or the names of groups with commas between them.
+    Word(String),
+    /// The names of groups.
+    List(Vec<String>),
+}
+
+impl Groups {
+    pub(super) fn is_all(&self) -> bool {
+        matches!(self, Self::Word(word) if keyword::normal(word) == "all")
+    }
+
+    /// Returns the names of the groups; `None` for all users.
+    pub(super) fn names(&self) -> Option<Vec<String>> {
+        match self {
+            Self::Word(word) if self.is_all() || word.trim() == "*" => None,
+            Self::Word(text) => Some(text.split(',').map(|name| name.trim().to_owned()).collect()),
+            Self::List(names) => Some(names.clone()),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Groups {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Visitor;
+        impl<'de> de::Visitor<'de> for Visitor {
+            type Value = Groups;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a list, such as [a, b]")
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Groups, E> {
+                Ok(Groups::Word(text.to_owned()))
+            }
+
+            fn visit_seq<A: de::SeqAccess<'de>>(self, list: A) -> Result<Groups, A::Error> {
+                Vec::deserialize(de::value::SeqAccessDeserializer::new(list)).map(Groups::List)
+            }
+        }
+        deserializer.deserialize_any(Visitor)
+    }
 }
 
 /// A program and its arguments: a list, or a command line.

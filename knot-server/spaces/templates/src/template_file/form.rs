@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 
 use super::{
     fields::{
-        Bytes, Command, CommandForm, Cpus, Duration, OutgoingForm, TextForm, Volume, VolumeForm,
+        Bytes, Command, CommandForm, Cpus, Duration, Groups, OutgoingForm, TextForm, Volume,
+        VolumeForm,
     },
     lists,
     services::Service,
@@ -90,9 +91,9 @@ pub(crate) struct Form {
     /// a network, which only the user's spaces can reach. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) network: Option<String>,
-    /// The hosts that spaces may connect to: `any`, the default, `none`, or a list such as
+    /// The hosts that spaces may connect to: `any`, `none`, or a list such as
     /// `[git.example, "*.packages.example:443", 10.1.0.0/16]`. Only for `docker`, `podman` and `local`, and not together
-    /// with `network`.
+    /// with `network`. Without this field, spaces reach any host, and confined tokens cannot use the template.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "lists::required_list", serialize_with = "lists::list_or_none")]
     #[schema(value_type = Option<OutgoingForm>)]
@@ -121,9 +122,9 @@ pub(crate) struct Form {
     pub(super) max_processes: Option<u64>,
     /// Linux capabilities to add to the engine's defaults, such as `NET_ADMIN`, which the host policy must allow, or
     /// to drop, with a leading `-`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(deserialize_with = "lists::list")]
-    pub(super) capabilities: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "lists::optional_list")]
+    pub(super) capabilities: Option<Vec<String>>,
     /// Devices of the engine's host: `/dev/kvm`, or `/dev/a:/dev/b:rw`. The host policy must allow them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "lists::list")]
@@ -174,14 +175,13 @@ pub(crate) struct Form {
     /// A script that the agent runs before it stops. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) shutdown_script: Option<String>,
-    /// Groups whose members can see and use the template. By default, all users can.
+    /// Groups whose members can see and use the template. With `all`, the default of a new template, all users can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) groups: Option<Groups>,
+    /// Zones for the spaces; a leading `!` excludes a zone. With `[]`, the default of a new template, any zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "lists::optional_list")]
-    pub(super) groups: Option<Vec<String>>,
-    /// Zones for the spaces; a leading `!` excludes a zone. By default, any zone.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(deserialize_with = "lists::list")]
-    pub(super) zones: Vec<String>,
+    pub(super) zones: Option<Vec<String>>,
     /// Access that can be turned off. All is on by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) features: Option<Features>,
@@ -228,8 +228,8 @@ pub(crate) struct Form {
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) start_on_visit: bool,
     /// Whether to refuse new spaces. Existing spaces are not affected.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub(super) retired: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) retired: Option<bool>,
     /// Instructions for users, in Markdown, which the template's page shows. At most 64 KiB. The page shows HTML as
     /// text, and images as links.
     #[serde(skip_serializing_if = "Option::is_none")]

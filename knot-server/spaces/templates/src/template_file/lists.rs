@@ -72,13 +72,14 @@ pub(super) fn required_list<'de, D: Deserializer<'de>>(
     list(deserializer).map(Some)
 }
 
-/// Writes a list, or `none` instead of an empty one.
+/// Writes a list, or `none` instead of an empty one. `any` is a word too.
 pub(super) fn list_or_none<S: Serializer>(
     list: &Option<Vec<String>>,
     to: S,
 ) -> Result<S::Ok, S::Error> {
     match list.as_deref() {
         Some([]) => to.serialize_str("none"),
+        Some([word]) if word == "any" => to.serialize_str(word),
         list => list.serialize(to),
     }
 }

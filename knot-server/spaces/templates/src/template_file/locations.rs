@@ -44,7 +44,7 @@ pub(super) fn steps(key: &str) -> Vec<&str> {
     };
     let path: &[&str] = match field {
         "millicpus" => &["cpus"],
-        "outgoing_limited" => &["outgoing"],
+        "outgoing_limited" | "outgoing_any" => &["outgoing"],
         "volume_sizes" | "volume_kinds" | "volume_keeps" => &["volumes"],
         "registry_user" => &["registry", "user"],
         "registry_password" => &["registry", "password"],

@@ -63,9 +63,9 @@ pub fn label(key: &str) -> String {
         Some(("volume_keeps", name)) => format!("volumes/{name}/keep"),
         // The file has the opposite value.
         Some(("disabled_features", _)) => key.to_owned(),
-        // A file expresses this by leaving out `groups`.
         None if key == "everybody" => "for all users".to_owned(),
         None if key == "outgoing_limited" => "outgoing is limited".to_owned(),
+        None if key == "outgoing_any" => "outgoing is any".to_owned(),
         _ => steps(key).join("/"),
     }
 }

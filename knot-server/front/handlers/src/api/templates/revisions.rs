@@ -65,7 +65,7 @@ handlers! {
 
     /// Restores an earlier revision of a template, as a new revision. Requires admin rights.
     ///
-    /// The template keeps its current name.
+    /// The template keeps its current name. A revision that lacks a current limit on access is refused.
     REVERT_TEMPLATE => revert {
         request_body = RevertTemplate,
         responses((status = 200, body = AppliedTemplate)),

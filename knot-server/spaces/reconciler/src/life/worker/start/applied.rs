@@ -7,13 +7,10 @@ use knot_core::{
 };
 use knot_engine::InstanceSpec;
 use knot_facts::{failure::Failure, resolved_template::ResolvedTemplate, secrets::parameters};
+use knot_templates::registry_of;
 
 use super::check_limits;
-use crate::{
-    context::{given_secrets, own_images::registry_of},
-    life::worker::Worker,
-    setup::Revision,
-};
+use crate::{context::given_secrets, life::worker::Worker, setup::Revision};
 
 impl Worker {
     /// Takes the steps of [`Worker::provision`] that check rights and hand out secrets. Returns the filled-in
@@ -52,6 +49,7 @@ impl Worker {
 fn with_rights_of(mut applied: Template, now: &Template) -> Template {
     applied.groups.clone_from(&now.groups);
     applied.everybody = now.everybody;
+    applied.outgoing_any = now.outgoing_any;
     applied.repositories.clone_from(&now.repositories);
     let needs_login = applied.registry_password.is_some()
         && registry_of(&applied.image) == registry_of(&now.image);

@@ -79,6 +79,7 @@ impl Worker {
                 "template is invalid: starting from an older revision"
             );
             // That revision may allow more.
+            revision.outgoing_any = template.outgoing_any;
             if template.limits_outgoing() {
                 (revision.outgoing_limited, revision.outgoing) = (true, template.outgoing.clone());
             }
