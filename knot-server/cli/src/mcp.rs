@@ -13,6 +13,7 @@ mod files;
 mod jobs;
 mod outputs;
 mod ports;
+mod review;
 mod rpc;
 mod services;
 mod session;

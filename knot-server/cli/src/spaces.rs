@@ -10,7 +10,7 @@ mod open;
 mod other_copy;
 mod relocate;
 mod repository;
-mod review;
+pub(crate) mod review;
 pub(crate) mod services;
 mod stops;
 

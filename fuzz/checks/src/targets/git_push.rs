@@ -22,15 +22,46 @@ use knot_input::repository::Url;
 
 use self::{commands::Push, mask::Mask, offers::Object, output::Output, refs::Reader};
 
-/// The type of `knot-api`, which this crate does not compile.
+/// This type and the next three are those of `knot-api`, which this crate does not compile.
 #[derive(Debug, Default, PartialEq)]
 struct ReviewChanges {
     base: Option<String>,
     diff: Option<String>,
     submodule_diff: String,
+    files: Vec<ChangedFile>,
+    unlisted_files: usize,
+    commits: Vec<ReviewCommit>,
+    has_more_commits: bool,
     notes: Vec<String>,
     is_partial: bool,
     problem: Option<String>,
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct ChangedFile {
+    path: String,
+    renamed_from: Option<String>,
+    change: FileChange,
+    added: usize,
+    removed: usize,
+    is_binary: bool,
+    is_altered: bool,
+    position: Option<usize>,
+}
+
+#[derive(Debug, Default, PartialEq)]
+enum FileChange {
+    Added,
+    Deleted,
+    #[default]
+    Changed,
+}
+
+#[derive(Debug, PartialEq)]
+struct ReviewCommit {
+    id: String,
+    author: String,
+    message: String,
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
@@ -46,8 +77,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     };
     let list = "@ HEAD\0symref=HEAD:refs/heads/main\n|@ refs/heads/main\n|@ refs/tags/v1\n";
     let list = [b"001e# service=git-upload-pack\n0000".to_vec(), encode(list)].concat();
-    let diff =
-        "#base 0a\n#guessed\ndiff --git a/a b/a\n+hidden\n#note hidden\n#submodules\n+1\n+hid";
+    let diff = "#base 0a\n#merged\n#commit 0b hidden\n hidden\n#in lib/\ndiff --git a/a b/b\nrename to hidden\n\
+        @@ -1 +1 @@\n+hidden\n#note hidden\n#submodules\n+1\n+hid";
     let batch = r#"{"objects": [{"oid": "0b", "error": {"code": 410, "message": "hidden"}},
         {"oid": "0a", "authenticated": true, "actions": {"download": {"href": "https://cdn.example/hidden",
         "header": {"Authorization": "hidden"}, "expires_in": 60, "expires_at": "12:00 hidden"}}}]}"#;
@@ -122,13 +153,16 @@ fn check_diff(data: &[u8]) {
     let read = |size: usize| {
         let mut output = Output::new(&mask);
         let end = data.chunks(size).try_for_each(|part| output.add(part));
-        (output.is_guessed(), output.finish(end.map_err(str::to_owned)))
+        (output.is_merged(), output.finish(end.map_err(str::to_owned)))
     };
     let found = read(usize::MAX);
     assert_eq!(found, read(7));
     let (_, whole) = found;
     assert!(whole.base.iter().all(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit())));
-    let mut texts = whole.diff.iter().chain([&whole.submodule_diff]).chain(&whole.notes);
+    let paths = whole.files.iter().flat_map(|file| file.renamed_from.iter().chain([&file.path]));
+    let commits = whole.commits.iter().flat_map(|commit| [&commit.author, &commit.message]);
+    let diffs = whole.diff.iter().chain([&whole.submodule_diff]);
+    let mut texts = diffs.chain(&whole.notes).chain(paths).chain(commits);
     assert!(texts.all(|text| !text.contains("hidden")), "{whole:?}");
 }
 

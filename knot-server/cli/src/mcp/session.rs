@@ -5,7 +5,7 @@ use std::{cell::RefCell, collections::HashMap};
 use knot_api::{Confinement, routes};
 use tokio::sync::{Mutex, OnceCell};
 
-use super::jobs::Jobs;
+use super::{jobs::Jobs, review::Reading};
 use crate::{
     client::Client,
     failure::{Exit, Failure},
@@ -23,13 +23,14 @@ pub(super) struct Session {
     pub(super) shells: RefCell<HashMap<String, &'static str>>,
     /// Held while a file changes. Models send several edits of one file at once.
     pub(super) writing: Mutex<()>,
+    pub(super) review: RefCell<Option<Reading>>,
 }
 
 impl Session {
     pub(super) fn new(client: Result<Client, Failure>, allows_unconfined: bool) -> Self {
-        let (limits, jobs, shells, writing) = Default::default();
+        let (limits, jobs, shells, writing, review) = Default::default();
         let lasting = client.and_then(|client| Lasting::new(&client));
-        Self { lasting, allows_unconfined, limits, jobs, shells, writing }
+        Self { lasting, allows_unconfined, limits, jobs, shells, writing, review }
     }
 
     /// Returns the keeper of the streams of commands.

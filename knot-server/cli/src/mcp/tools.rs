@@ -15,7 +15,7 @@ use super::{
     call::{self, Answer, Call},
     commands, files,
     outputs::{self, Output},
-    ports, services,
+    ports, review, services,
     session::Session,
     spaces, terminals,
 };
@@ -439,6 +439,27 @@ const TOOLS: &[Tool] = &[
             Parameter::optional("path", Text, "The path and query of the page; / by default."),
         ],
         run: |call| Box::pin(ports::read(call)),
+    },
+    Tool {
+        name: "review_space",
+        title: "Review the work in a space",
+        description: "Returns what another coding agent has done in its space: the commits, files and diff of each pushed branch, its other work, and its commands. While `cut` is true, you have not read all of it. A confined token may not call this.",
+        effect: Effect::Reads,
+        traits: &[],
+        output: &[
+            ("string", &["review"]),
+            ("integer", &["size", "next_offset"]),
+            ("boolean", &["cut"]),
+        ],
+        parameters: &[
+            SPACE,
+            Parameter::optional(
+                "offset",
+                Number(0, MAX_OFFSET),
+                "The `next_offset` of the last result, to get the next part.",
+            ),
+        ],
+        run: |call| Box::pin(review::read(call)),
     },
 ];
 

@@ -14,7 +14,10 @@
 //! It starts a space only if that has neither a known checkout nor a pushed branch, and never a confined one.
 //!
 //! The same holds for the [submodules] that the clone has checked out. Their commits and the pushed ones get refs in
-//! `refs/knot-held/NAME`. The [files of Git LFS](large_files) come from the space, or a warning names them.
+//! `refs/knot-held/NAME`. The [files of Git LFS](large_files) come from the space.
+//!
+//! If it has to leave out other work, it keeps what has arrived, names the rest, and fails. The unpushed work of a space
+//! that it cannot read counts as such, unless the user has named a pushed branch.
 //!
 //! Like any remote, the space learns the ids of the clone's recent commits. The confined token of the space needs
 //! no right to push.
@@ -124,6 +127,7 @@ pub(super) async fn run(
     let checkouts = Checkouts::of(&clone).await;
     let outcome = checkouts.fetch(&remote, &commits, &others, advice).await;
     let mut outcome = outcome.map_err(|cause| failed(visible(&cause)))?;
+    let lack = lack(&outcome, unread.is_some(), branch);
     outcome.left_out.extend(unread.map(|cause| format!("unpushed work is left out: {cause}")));
     for warning in outcome.left_out.iter().chain(&outcome.unpushed) {
         eprintln!("knot: warning: {}", clean(warning));
@@ -139,7 +143,21 @@ pub(super) async fn run(
         "ref": reference, "commit": commit, "pushed": Vec::from_iter(listed),
         "submodules": Vec::from_iter(inner), "left_out": outcome.left_out,
     });
-    context.output.show(&result, |_| visible(&text(&target, &commit, &pushed, &outcome)))
+    context.output.show(&result, |_| visible(&text(&target, &commit, &pushed, &outcome)))?;
+    lack.map_or(Ok(()), |lack| {
+        Err(Failure::operation(format!("{target} lacks work of {name}: {lack}")))
+    })
+}
+
+/// Returns why the fetch is incomplete, if it is. `is_unread` means that a pushed commit has replaced the space's.
+fn lack(outcome: &Outcome, is_unread: bool, branch: Option<&str>) -> Option<&'static str> {
+    if is_unread && branch.is_none() {
+        return Some(
+            "only its pushed commits have arrived; start the space and fetch again, or name a pushed branch to fetch only that one",
+        );
+    }
+    (!outcome.left_out.is_empty())
+        .then_some("the warnings above name what is missing, and how to get it")
 }
 
 /// Returns the commit that was `found` in the space, or else the pushed one. `others` are in other repositories.
@@ -291,6 +309,16 @@ mod tests {
         };
         assert!(shown(&[]).ends_with("\na is pushed at this commit\n"));
         assert!(shown(&["Gone."]).ends_with("\na was pushed at this commit\n  Gone.\n"));
+    }
+
+    #[test]
+    fn missing_work_is_a_failure_unless_only_a_pushed_branch_was_wanted() {
+        let mut outcome = Outcome::default();
+        outcome.unpushed.insert("a submodule's commit has arrived, but is not pushed".to_owned());
+        assert_eq!([lack(&outcome, false, None), lack(&outcome, true, Some("a"))], [None, None]);
+        assert!(lack(&outcome, true, None).unwrap().contains("name a pushed branch"));
+        outcome.left_out.insert("a file of Git LFS".to_owned());
+        assert!(lack(&outcome, false, None).is_some() && lack(&outcome, true, Some("a")).is_some());
     }
 
     #[test]

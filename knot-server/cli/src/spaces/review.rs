@@ -1,4 +1,6 @@
-//! `knot space review`: prints the work of a confined token in a space.
+//! `knot space review`: prints the work of a confined token in a space. `knot mcp` returns the same text.
+//!
+//! Every line from the token or the space has a mark, so that it cannot pass for a heading or an entry.
 
 use knot_api::review::{Review, ReviewChanges, visible};
 use knot_api::routes;
@@ -14,9 +16,19 @@ pub(super) async fn show(context: &Context, name: &str, no_diff: bool) -> Result
     context.output.show(&response.raw, |_| text(&response.value))
 }
 
-/// Every line from the token or the space has a mark, so that it cannot pass for a heading or an entry.
+/// The diffs come last, because a terminal shows the end.
 fn text(review: &Review) -> String {
-    let mut lines = review.warnings();
+    [warnings(review), journal(review), diffs(review)].concat()
+}
+
+/// Returns the reasons why the journal may be incomplete.
+pub(crate) fn warnings(review: &Review) -> String {
+    joined(&review.warnings())
+}
+
+/// Returns the lists of the journal.
+pub(crate) fn journal(review: &Review) -> String {
+    let mut lines = Vec::new();
     let none =
         if review.has_withheld || review.has_gaps { " none shown" } else { " none recorded" };
     for (heading, entries) in review.sections() {
@@ -27,12 +39,20 @@ fn text(review: &Review) -> String {
             lines.extend(marked(&entry.detail, "    : "));
         }
     }
+    if lines.iter().any(|line| line.contains("***")) {
+        lines.push("These lists have *** in place of secret values.".to_owned());
+    }
+    joined(&lines)
+}
+
+/// Returns the branches, and the work that is not pushed.
+pub(crate) fn diffs(review: &Review) -> String {
+    let mut lines = Vec::new();
     for branch in &review.branches {
+        let (title, merged) = (branch.title(), if branch.is_merged { " merged" } else { "" });
         lines.push(format!(
-            "Branch {}, at {}, in {}:",
-            branch.title(),
-            branch.commit,
-            branch.repository
+            "Branch {title}, at {}, in {}:{merged}",
+            branch.commit, branch.repository
         ));
         lines.extend(changes(&branch.changes));
     }
@@ -42,28 +62,47 @@ fn text(review: &Review) -> String {
     } else if review.branches.is_empty()
         && let Some(problem) = &review.diff_problem
     {
-        lines.push(format!("No complete diff: {}", problem.replace('\n', " ")));
+        lines.push(format!("There is no diff: {}", problem.replace('\n', " ")));
     }
-    visible(&(lines.join("\n") + "\n"))
+    joined(&lines)
 }
 
 fn changes(changes: &ReviewChanges) -> Vec<String> {
-    let mut lines = Vec::from_iter(changes.notes.iter().flat_map(|note| marked(note, "    ! ")));
-    if let Some(problem) = &changes.problem {
-        lines.push(format!("  No complete diff: {}", problem.replace('\n', " ")));
-    }
+    let shortfall = changes.shortfall().map(|text| format!("  {}", text.replace('\n', " ")));
+    let mut lines = Vec::from_iter(shortfall);
+    lines.extend(changes.shown_notes().iter().flat_map(|note| marked(note, "    ! ")));
     if changes.diff.is_some() {
         let since =
             changes.base.as_ref().map(|base| format!(" since {base:.12}")).unwrap_or_default();
         let end = if changes.is_empty() { " none" } else { "" };
-        let source = match changes.is_from_host {
-            true => "the git host",
-            false => "the space, whose programs can forge them",
-        };
-        lines.push(format!("  Changes{since} (from {source}):{end}"));
+        lines.push(format!("  Changes{since} ({}):{end}", changes.source()));
     }
-    lines.extend(changes.lines().into_iter().map(|line| format!("    | {line}")));
+    if !changes.commits.is_empty() {
+        lines.push(format!("  {}:", changes.commits_heading()));
+    }
+    for commit in &changes.commits {
+        lines.extend(marked(&format!("{:.12} by {}", commit.id, commit.author), "    * "));
+        lines.extend(marked(&commit.message, "    : "));
+    }
+    if !changes.files.is_empty() {
+        lines.push(format!("  {}:", changes.files_heading()));
+    }
+    for file in &changes.files {
+        lines.extend(marked(&format!("{} ({})", file.path, file.facts()), "    * "));
+    }
+    let diff = changes.lines();
+    if !diff.is_empty() {
+        lines.push("  Diff:".to_owned());
+        lines.extend(diff.into_iter().map(|line| format!("    | {line}")));
+        lines.extend(
+            changes.shortfall().map(|_| "  This is the end of an incomplete diff.".to_owned()),
+        );
+    }
     lines
+}
+
+fn joined(lines: &[String]) -> String {
+    lines.iter().map(|line| visible(line) + "\n").collect()
 }
 
 fn marked(text: &str, mark: &str) -> Vec<String> {
@@ -95,6 +134,32 @@ mod tests {
         assert!(branch.ends_with("    | -guard\n    | +inner\n"), "{shown}");
         assert!(rest.contains("! big is left out") && !rest.contains("none"), "{shown}");
         assert!(!shown.contains("misleading"), "{shown}");
+    }
+
+    #[test]
+    fn a_diff_has_its_lists_and_says_at_both_ends_that_it_is_incomplete() {
+        let changes = serde_json::json!({
+            "diff": "+1\n", "problem": "too slow", "is_from_host": true,
+            "commits": [{"id": "0b", "author": "bot", "message": "Mend\nNot pushed:"}],
+            "files": [{"path": "a", "change": "added", "added": 1, "position": 0}],
+        });
+        let branch = serde_json::json!({"branch": "fix", "commit": "0b", "repository": "app", "is_merged": true, "changes": changes});
+        let review = serde_json::from_value(serde_json::json!({"branches": [branch]})).unwrap();
+        let expected = [
+            "Branch fix into the default branch, at 0b, in app: merged",
+            "  This diff is incomplete, and so is its list of files: too slow",
+            "  Changes (from the git host):",
+            "  1 commit:",
+            "    * 0b by bot",
+            "    : Mend",
+            "    : Not pushed:",
+            "  At least 1 file:",
+            "    * a (added, +1 -0)",
+            "  Diff:",
+            "    | +1",
+            "  This is the end of an incomplete diff.",
+        ];
+        assert_eq!(Vec::from_iter(diffs(&review).lines()), expected);
     }
 
     #[test]

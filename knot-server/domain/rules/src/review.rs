@@ -4,8 +4,9 @@
 //! copy, a restored backup or an undeleted space includes the original's entries, for as long as
 //! these exist. A take-over ends the journal, but the review still works.
 //!
-//! A review starts no space. A running one computes the diffs, because it has most objects already. If it gives no exact
-//! diff of a branch, the server fetches the commits from the git host. So a diff is always for the target's present commit.
+//! The server computes the diff of each branch from the git host's commits, because the space's programs could forge it.
+//! So it is always for the target's present commit. Only work that is not pushed comes from the space, if that runs.
+//! A review starts no space.
 
 mod entries;
 mod file_changes;
@@ -21,18 +22,18 @@ mod terminal_end;
 use std::collections::HashSet;
 
 use futures_util::future::join_all;
-use knot_api::review::{Review, ReviewChanges};
+use knot_api::review::{ChangedFile, FileChange, Review, ReviewChanges, ReviewCommit};
 use knot_backups::volumes::catalogue;
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
     model::{Server, Space},
     names::Purpose,
-    replica::Doc,
+    replica::{Doc, Replica},
     schema::Entity as _,
 };
 use knot_facts::{
-    journal::{Extract, Kind, Line, review_mask},
+    journal::{Extract, Kind, Line, diff_mask, review_mask},
     mask::Mask,
 };
 use knot_server_monitoring::activity::notes::note_entry;
@@ -71,10 +72,16 @@ pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem
     Ok(space)
 }
 
+/// Returns whether a space has work of a confined token to review, even if its owner has taken it over since.
+pub fn has_work(replica: &Replica, space: &Doc<Space>) -> bool {
+    let has_journal = |(id, until)| !Extract::all(replica, id, until).is_empty();
+    space.confined_to.is_some() || sources(replica, space).into_iter().any(has_journal)
+}
+
 /// Collects the journal of a space from all servers, asks the git hosts for its branches, and computes their diffs.
 /// [`find`] returns the space.
 pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: bool) -> Review {
-    let sources = sources(app, space);
+    let sources = sources(&app.replica, space);
     let (mut lines, unreachable) = collect(app, &sources).await;
     // Guests and later owners get the files, but not what another user's token has sent.
     let reads_all = caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces);
@@ -102,8 +109,9 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
         review.branches = plan.into_branches();
         return review;
     }
+    let mask = diff_mask(app.keys.keyring(), space).await;
     let asker = Asker::new(app, caller, space, &mask).await;
-    let since = since_start(&asker, space, review.base.clone());
+    let since = since_start(&asker, space, review.base.clone(), !pushed.is_empty());
     let (found, ()) = tokio::join!(since, plan.compare(app, space, &asker, &mask, &mut review));
     (review.diff, review.diff_problem) = found;
     review
@@ -144,7 +152,12 @@ async fn since_start(
     asker: &Asker<'_>,
     space: &Space,
     base: Option<String>,
+    has_pushed: bool,
 ) -> (Option<String>, Option<String>) {
+    if has_pushed {
+        let why = "the space has pushed work, which it could show wrongly: read the branches and the work that is not pushed";
+        return (None, Some(why.to_owned()));
+    }
     let Some(base) = base.filter(|base| is_commit(base)) else {
         let why = if space.confined_to.is_some() && space.repository.is_some() {
             "no starting commit is known: the clone is incomplete, or no server that stores the commit has answered; use `knot space fetch`"
@@ -153,16 +166,16 @@ async fn since_start(
         };
         return (None, Some(why.to_owned()));
     };
-    let changes = asker.ask(vec!["since".to_owned(), base]).await.changes;
+    let changes = asker.ask(vec!["since".to_owned(), base]).await;
     let left_out = Some(changes.notes.join(" ")).filter(|notes| !notes.is_empty());
     (changes.diff, changes.problem.or(left_out))
 }
 
 /// Returns the spaces whose work is in the files of a space, each with the time up to which that holds.
-fn sources(app: &App, space: &Doc<Space>) -> Vec<(Id<Space>, Timestamp)> {
+fn sources(replica: &Replica, space: &Doc<Space>) -> Vec<(Id<Space>, Timestamp)> {
     let all = std::iter::successors(Some((space.id(), Timestamp(i64::MAX))), |&(id, until)| {
-        let space = app.replica.get(id).or_else(|| app.replica.deleted(id))?;
-        let original = || Some((catalogue::origin(&app.replica, &space)?, space.created));
+        let space = replica.get(id).or_else(|| replica.deleted(id))?;
+        let original = || Some((catalogue::origin(replica, &space)?, space.created));
         space.predecessor().map(|deleted| (deleted, until)).or_else(original)
     });
     all.take(MAX_SOURCES + 1).collect()

@@ -1,7 +1,11 @@
 //! The review of a confined space: its journal, and the changes in its checkout.
 
+mod changes;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+pub use self::changes::{ChangedFile, FileChange, ReviewChanges, ReviewCommit};
 
 /// The work of a confined token in a space. The token or the space has chosen most strings: show them only as text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -35,13 +39,13 @@ pub struct Review {
     /// Whether no home has confirmed that commit, so that the true one may be earlier.
     pub is_base_unconfirmed: bool,
     /// The changes since that commit, including uncommitted ones. The space computes them, so they can be forged.
-    /// After a rebase, they are not what a merge would change: use `branches`.
+    /// Null once the space has pushed a branch: use `branches` and `unpushed`.
     pub diff: Option<String>,
     /// The reason why the diff is missing or incomplete.
     pub diff_problem: Option<String>,
 }
 
-/// A pushed branch. Its names and commits come from the git gate and the git host, so the space cannot forge them.
+/// A pushed branch. Its names, commits and changes come from the git gate and the git host, so the space cannot forge them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ProposedBranch {
@@ -55,47 +59,16 @@ pub struct ProposedBranch {
     pub target: Option<String>,
     /// The target's commit on the git host; null if it is unknown.
     pub target_commit: Option<String>,
+    /// Whether the target has the branch's commit, or has each file that the branch changes just as the branch does.
+    pub is_merged: bool,
     /// The changes that a merge would bring into the target, as `git diff TARGET...BRANCH` shows them.
     pub changes: ReviewChanges,
-}
-
-/// A diff, with all that it leaves out.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ReviewChanges {
-    /// The base commit of the diff: for a branch, its merge base. Null if there is none.
-    pub base: Option<String>,
-    /// The diff; null if it is missing or was not requested.
-    pub diff: Option<String>,
-    /// The changes inside the submodules whose commits a branch changes.
-    pub submodule_diff: String,
-    /// Notes on the paths that are left out, and on each doubt about the commits. A note can have several lines.
-    pub notes: Vec<String>,
-    /// Whether the notes name changes that the diff lacks, or can lack.
-    pub is_partial: bool,
-    /// The reason why the diff is missing, or ends early.
-    pub problem: Option<String>,
-    /// Whether a server has computed it from the git host's commits. Otherwise the space's programs can forge it.
-    pub is_from_host: bool,
 }
 
 impl ProposedBranch {
     /// Returns the branch and its target, such as `bot/fix into main`.
     pub fn title(&self) -> String {
         format!("{} into {}", self.branch, self.target.as_deref().unwrap_or("the default branch"))
-    }
-}
-
-impl ReviewChanges {
-    /// Returns the lines of the diff, and then those of the submodules.
-    pub fn lines(&self) -> Vec<&str> {
-        let diff = self.diff.as_deref().unwrap_or_default();
-        diff.split_terminator('\n').chain(self.submodule_diff.split_terminator('\n')).collect()
-    }
-
-    /// Returns whether everything was compared, and nothing has changed.
-    pub fn is_empty(&self) -> bool {
-        self.diff.is_some() && self.lines().is_empty() && !self.is_partial
     }
 }
 
@@ -126,12 +99,6 @@ impl Review {
             ("Written files", self.files.as_slice()),
             ("Commands", self.commands.as_slice()),
         ]
-    }
-
-    /// Returns whether the space has computed the diff of a branch, or that of the work that is not pushed.
-    pub fn has_diff_from_space(&self) -> bool {
-        let mut all = self.branches.iter().map(|branch| &branch.changes).chain(&self.unpushed);
-        all.any(|changes| changes.diff.is_some() && !changes.is_from_host)
     }
 
     /// Returns a sentence for each reason why the review may be incomplete.

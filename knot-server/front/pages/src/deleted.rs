@@ -43,7 +43,7 @@ impl Reviews {
             rows.iter().filter_map(|row| replica.deleted(row.id.parse::<Id<Space>>().ok()?));
         Self(
             spaces
-                .filter(|one| one.confined_to.is_some())
+                .filter(|one| knot_server_rules::review::has_work(replica, one))
                 .map(|one| one.id().to_string())
                 .collect(),
         )

@@ -111,11 +111,12 @@ impl SpacePage {
     }
 
     /// Returns the names of the tabs that the user can open, and whether each is the current one.
-    fn tabs(&self) -> Vec<(&'static str, bool)> {
+    fn tabs(&self, work: Option<&review::HasWork>) -> Vec<(&'static str, bool)> {
         let (may, current) = (self.space.may, self.current());
+        let has_work = self.space.confined_to.is_some() || work.is_some_and(|work| work.0);
         let all = [
             ("overview", true),
-            ("review", current == "review" || (may.enter && self.space.confined_to.is_some())),
+            ("review", current == "review" || (may.enter && has_work)),
             ("logs", true),
             ("activity", true),
             ("backups", true),
@@ -341,6 +342,7 @@ impl SpaceVisit {
                 ("template", &about.unwrap_or_default()),
                 ("setup", &setup),
                 ("editor", &editor),
+                ("work", &review::HasWork::of(app, &space)),
                 ("circumstances", &Circumstances::new(app, &caller, &space)),
                 ("service", &setup.logged_service),
             ],

@@ -36,7 +36,7 @@ pub use self::extract::Extract;
 use self::store::{Part, Store};
 pub use self::{
     line::{Kind, Line, MAX_RAW_TEXT, Pushed, UNCONFIRMED, quote},
-    mask::review_mask,
+    mask::{diff_mask, review_mask},
     spreading::Holders,
 };
 

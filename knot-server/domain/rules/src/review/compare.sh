@@ -1,13 +1,21 @@
 # shellcheck shell=sh disable=SC2034,SC2154
 # The part of a review that a space and a server share. The script that follows defines `ours`, which runs git in the
-# repository with the commits; `nothing`, its empty tree; `origin`, its address; `find_commit`, which brings in a commit
-# of a submodule; and `negotiate URL COMMIT`, which runs `git fetch --negotiate-only`.
+# repository with the commits, and `nothing`, its empty tree.
 #
-# The output is that of `git diff`, and lines that begin with `#`: `#base COMMIT`, `#guessed`, `#note SENTENCE` if
-# the diff can lack changes, `#remark SENTENCE` otherwise, and `#submodules` before the changes inside submodules.
+# The output is that of `git diff`, and lines that begin with `#`:
+#
+#   #base COMMIT         The base of the diff.
+#   #merged              The target has all changes of the branch.
+#   #commit ID AUTHOR    A commit. The lines of its message follow, each after a space.
+#   #in PREFIX           The prefix of the paths that follow.
+#   #submodules          The changes inside submodules follow.
+#   #note SENTENCE       The diff can lack changes.
+#   #remark SENTENCE     Anything else that the reader must know.
 set -uf
 MAX_DEPTH=8
 MAX_MIB=8
+# One more than a review lists, so that it can tell whether there are more.
+MAX_COMMITS=101
 
 note() { printf '#note %s\n' "$*"; }
 
@@ -18,8 +26,14 @@ fail() {
     exit 1
 }
 
+# Prints the commits that these arguments of `git log` select.
+commits() {
+    ours log --topo-order --max-count=$MAX_COMMITS --format='#commit %H %an%n%w(0,1,1)%B' "$@" --
+}
+
 # Prints the difference between $1 and $2, with the prefix $3 for each path.
 compare() {
+    printf '#in %s\n' "$3"
     ours diff --src-prefix="a/$3" --dst-prefix="b/$3" "$1" "$2" -- || return
     name_large "$@"
 }
@@ -42,65 +56,4 @@ moved() {
         [ "$was" = :160000 ] || old=$nothing
         [ "$is" != 160000 ] || printf '%s %s %s\n' "$old" "$new" "$path"
     done
-}
-
-# Prints the address that the commit $1 of the repository `origin` names for its submodule at the path $2.
-address() {
-    key=$(ours config --blob "$1:.gitmodules" --get-regexp '^submodule\..*\.path$' | while IFS= read -r line; do
-        case $line in *".path $2") printf '%s\n' "${line%".path $2"}.url" ;; esac
-    done)
-    rest=$(ours config --blob "$1:.gitmodules" --get "$key") && above=${origin%/} || return
-    case $rest in ./* | ../*) ;; *) above= ;; esac
-    while :; do
-        case $rest in
-            ./*) rest=${rest#./} ;;
-            ../*) rest=${rest#../} above=${above%/*} ;;
-            *) break ;;
-        esac
-    done
-    printf '%s\n' "${above:+$above/}$rest"
-} 2>/dev/null
-
-# Asks the git host of the submodule $2 of the commit $1 whether it has the commit $3. $4 is the prefix of the path.
-# Sets `origin` to that submodule's address. A negotiation prints the commits that both sides have, and fetches nothing.
-check_pushed() {
-    if origin=$(address "$1" "$2") && common=$(negotiate "$origin" "$3" </dev/null 2>/dev/null); then
-        case $common in *"$3"*) return ;; esac
-        remark "The commit $3 of the submodule $4$2 is not pushed. After a merge, no clone could check it out."
-    else
-        remark "The git host of the submodule $4$2 has not said whether it has the commit $3. Check that before a merge."
-    fi
-}
-
-# Like `compare`, for the files inside submodules. $4 is the depth.
-submodules() (
-    moved "$1" "$2" | while read -r old new path; do
-        if [ "$4" -lt $MAX_DEPTH ] && { [ "$old" = "$nothing" ] || find_commit "$old"; } && find_commit "$new" &&
-            compare "$old" "$new" "$3$path/"; then
-            (
-                check_pushed "$2" "$path" "$new" "$3"
-                submodules "$old" "$new" "$3$path/" $(($4 + 1))
-            )
-        else
-            note "The files of the submodule $3$path are left out: its commits are out of reach, and may not be pushed."
-        fi
-    done
-)
-
-# Prints what merging the commit $1 into the commit $2 would change. The target `none` has no files.
-proposal() {
-    if [ "$2" = none ]; then
-        base=$nothing
-    elif base=$(ours merge-base "$2" "$1"); then
-        echo "#base $base"
-        # A merge that drops one side's changes leaves no trace in the diff against the other side.
-        [ "$(ours merge-base --all "$2" "$1")" = "$base" ] ||
-            note "The branch has several merge bases, so a merge can change more than this diff shows. Ask for a rebase."
-    else
-        base=$2
-        remark "The branch shares no history with its target, so all their files are compared."
-    fi
-    compare "$base" "$1" "" || exit
-    echo '#submodules'
-    submodules "$base" "$1" "" 0
 }

@@ -1,6 +1,7 @@
 //! Decides what a review compares: each pushed branch with its target, and the files with all that is pushed.
 //!
-//! The gate's record names the branches, and the git host has the last word on their commits. The space only gets ids.
+//! The gate's record names the branches, and the git host has the last word on their commits. The space has no part in
+//! the diff of a branch, and only gets ids to tell its other work from them.
 
 use std::{
     cmp::Reverse,
@@ -21,8 +22,8 @@ use knot_server_state::app::App;
 
 use super::{
     pushes::{Repository, Span},
-    server,
-    space::{Answer, Asker},
+    server::{self, Comparison},
+    space::Asker,
 };
 
 /// Maximum number of branches with a diff. The others are only listed.
@@ -66,7 +67,7 @@ struct Priority {
     newest_push: usize,
 }
 
-/// A target, as the arguments of the script.
+/// A target, as the arguments of the scripts.
 #[derive(Default)]
 struct Target {
     /// Its commit, [`NO_TARGET`], or nothing if it is unknown.
@@ -179,35 +180,18 @@ impl Plan {
         &self,
         (app, space, mask): (&App, &Doc<Space>, &Mask),
         asker: &Asker<'_>,
-        Proposal { branch, target: Target { commit, guess, unknown }, .. }: &Proposal,
-    ) -> ReviewChanges {
-        let mut words = vec!["branch".to_owned(), branch.repository.clone()];
-        words.extend([branch.commit.clone(), commit.clone(), guess.clone()]);
-        words.extend(self.pushers.keys().cloned());
-        let Answer { changes: mut answer, is_guessed } = asker.ask(words).await;
-        let is_exact = answer.problem.is_none() && !is_guessed;
+        Proposal { branch, target: Target { commit, unknown, .. }, .. }: &Proposal,
+    ) -> Comparison {
         // The right to the server's diff is that to the space's.
-        if is_exact || !asker.is_admitted() {
-            return answer;
+        if let Some(why) = asker.refusal() {
+            return Comparison::refused(why.to_owned());
         }
         if let Some(why) = unknown {
-            if let (None, Some(other)) = (&answer.diff, &mut answer.problem) {
-                *other =
-                    format!("the git host has not named the target's commit: {why}. Also, {other}");
-            }
-            return answer;
+            let why = format!("the git host has not named the target's commit: {why}");
+            return Comparison::refused(mask.text(&why));
         }
         let repositories = self.repositories(app, space, &branch.repository);
-        let own = server::compare(app, space, repositories, [&branch.commit, commit], mask).await;
-        match (&own.problem, &mut answer.problem) {
-            (None, _) => return own,
-            _ if own.diff.is_some() && answer.diff.is_none() => return own,
-            (Some(why), Some(other)) => {
-                *other = format!("the server {} cannot compare it: {why}. Also, {other}", app.name)
-            }
-            (Some(_), None) => {}
-        }
-        answer
+        server::compare(app, space, repositories, [&branch.commit, commit], mask).await
     }
 
     /// Returns a repository with pushes, and then the others that can have its submodules. Each has the user whose token
@@ -240,7 +224,7 @@ impl Plan {
                 changes.problem = Some(NOT_SEARCHED.to_owned());
                 return has_work.then_some(changes);
             };
-            Some(asker.ask(words).await.changes)
+            Some(asker.ask(words).await)
         };
         let (chosen, mut asked) = (compared(&self.proposals), Vec::new());
         for (index, proposal) in self.proposals.iter().enumerate() {
@@ -252,17 +236,20 @@ impl Plan {
         if let Some(ReviewChanges { diff: None, problem: Some(why), .. }) = &mut unpushed {
             why.insert_str(0, "uncommitted files and unpushed commits are left out: ");
         }
-        (review.branches, review.unpushed) = (self.into_branches(), unpushed);
+        review.unpushed = unpushed;
         let mut answers: BTreeMap<_, _> = chosen.into_iter().zip(answers).collect();
-        for (index, branch) in review.branches.iter_mut().enumerate() {
-            let Some(mut changes) = answers.remove(&index) else {
-                let why = "too many branches were pushed to compare all: use `knot space fetch`";
-                branch.changes.problem = Some(why.to_owned());
-                continue;
-            };
-            branch.changes.notes.append(&mut changes.notes);
-            changes.notes = std::mem::take(&mut branch.changes.notes);
-            branch.changes = changes;
+        for (index, Proposal { mut branch, priority, .. }) in self.proposals.into_iter().enumerate()
+        {
+            let Comparison { mut changes, is_merged } =
+                answers.remove(&index).unwrap_or_else(|| {
+                    let why =
+                        "too many branches were pushed to compare all: use `knot space fetch`";
+                    Comparison::refused(why.to_owned())
+                });
+            changes.notes = [branch.changes.notes, changes.notes].concat();
+            // A push to the target is compared with an earlier commit of that branch.
+            (branch.changes, branch.is_merged) = (changes, is_merged && !priority.is_target);
+            review.branches.push(branch);
         }
     }
 

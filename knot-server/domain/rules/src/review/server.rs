@@ -45,6 +45,21 @@ static TURNS: Semaphore = Semaphore::const_new(4);
 /// A running script. Dropping it kills all of its programs.
 struct Script(Child);
 
+/// What merging a branch would change.
+pub(super) struct Comparison {
+    pub(super) changes: ReviewChanges,
+    /// Whether the target has all changes of the branch.
+    pub(super) is_merged: bool,
+}
+
+impl Comparison {
+    /// Returns one that could not begin.
+    pub(super) fn refused(why: String) -> Self {
+        let changes = ReviewChanges { problem: Some(why), ..ReviewChanges::default() };
+        Self { changes, is_merged: false }
+    }
+}
+
 /// Returns what merging `commit` into `target` would change. Both are in the first repository.
 pub(super) async fn compare(
     app: &App,
@@ -52,8 +67,8 @@ pub(super) async fn compare(
     repositories: Vec<(Url, Id<User>)>,
     [commit, target]: [&str; 2],
     mask: &Mask,
-) -> ReviewChanges {
-    let (mut output, mut late) = (Output::new(mask), "it is busy with other branches: try again");
+) -> Comparison {
+    let (mut output, mut late) = (Output::new(mask), "it is busy with other branches");
     let run = async {
         let failed = |error: io::Error| format!("running git has failed: {error}");
         let _turn = TURNS.acquire().await;
@@ -67,9 +82,14 @@ pub(super) async fn compare(
         }
     };
     let ran = timeout(TIME_LIMIT, run).await;
-    let mut changes = output.finish(ran.unwrap_or_else(|_| Err(late.to_owned())));
-    changes.is_from_host = true;
-    changes
+    let end = ran.unwrap_or_else(|_| Err(late.to_owned())).map_err(|why| {
+        format!(
+            "the server {} cannot compare the branch: {why}; try again, or use `knot space fetch`",
+            app.name
+        )
+    });
+    let is_merged = output.is_merged();
+    Comparison { changes: ReviewChanges { is_from_host: true, ..output.finish(end) }, is_merged }
 }
 
 impl Script {

@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2034
+# shellcheck shell=sh disable=SC2034,SC2154
 # Follows `compare.sh`, on a server. Usage: RELAY COMMIT TARGET URL [URL...]
 #
 # Prints what merging COMMIT into TARGET would change. Both come from the first repository. The others may have the
@@ -40,6 +40,79 @@ negotiate() {
         ours fetch --negotiate-only --negotiation-tip="$both" -- "$relay/$1"
 }
 
+# Prints the address that the commit $1 of the repository `origin` names for its submodule at the path $2.
+address() {
+    key=$(ours config --blob "$1:.gitmodules" --get-regexp '^submodule\..*\.path$' | while IFS= read -r line; do
+        case $line in *".path $2") printf '%s\n' "${line%".path $2"}.url" ;; esac
+    done)
+    rest=$(ours config --blob "$1:.gitmodules" --get "$key") && above=${origin%/} || return
+    case $rest in ./* | ../*) ;; *) above= ;; esac
+    while :; do
+        case $rest in
+            ./*) rest=${rest#./} ;;
+            ../*) rest=${rest#../} above=${above%/*} ;;
+            *) break ;;
+        esac
+    done
+    printf '%s\n' "${above:+$above/}$rest"
+} 2>/dev/null
+
+# Asks the git host of the submodule $2 of the commit $1 whether it has the commit $3. $4 is the prefix of the path.
+# Sets `origin` to that submodule's address. A negotiation prints the commits that both sides have, and fetches nothing.
+check_pushed() {
+    if origin=$(address "$1" "$2") && common=$(negotiate "$origin" "$3" </dev/null 2>/dev/null); then
+        case $common in *"$3"*) return ;; esac
+        remark "The commit $3 of the submodule $4$2 is not pushed. After a merge, no clone could check it out."
+    else
+        remark "The git host of the submodule $4$2 has not said whether it has the commit $3. Check that before a merge."
+    fi
+}
+
+# Like `compare`, for the files inside submodules. $4 is the depth.
+submodules() (
+    moved "$1" "$2" | while read -r old new path; do
+        if [ "$4" -lt $MAX_DEPTH ] && { [ "$old" = "$nothing" ] || find_commit "$old"; } && find_commit "$new" &&
+            compare "$old" "$new" "$3$path/"; then
+            (
+                check_pushed "$2" "$path" "$new" "$3"
+                submodules "$old" "$new" "$3$path/" $(($4 + 1))
+            )
+        else
+            note "The files of the submodule $3$path are left out: its commits are out of reach, and may not be pushed."
+        fi
+    done
+)
+
+# Returns whether the target has each file that the branch has changed since $1 just as the branch does, as after a squash.
+has_same_files() {
+    ours diff --name-only --no-renames "$1" "$commit" -- >"$HOME/changed" && [ -s "$HOME/changed" ] &&
+        ours diff --name-only --no-renames "$target" "$commit" -- >"$HOME/different" || return
+    grep -qxFf "$HOME/changed" "$HOME/different"
+    [ $? = 1 ]
+}
+
+# Prints what merging the commit into the target would change. The target `none` has no files.
+proposal() {
+    if [ "$target" = none ]; then
+        base=$nothing
+    elif base=$(ours merge-base "$target" "$commit"); then
+        echo "#base $base"
+        if [ "$(ours merge-base --all "$target" "$commit")" != "$base" ]; then
+            # A merge that drops one side's changes leaves no trace in the diff against the other side.
+            note "The branch has several merge bases, so a merge can change more than this diff shows. Ask for a rebase."
+        elif [ "$base" = "$commit" ] || has_same_files "$base"; then
+            echo '#merged'
+        fi
+    else
+        base=$target
+        remark "The branch shares no history with its target, so all their files are compared."
+    fi
+    if [ "$target" = none ]; then commits "$commit"; else commits "$target..$commit"; fi || exit
+    compare "$base" "$commit" "" || exit
+    echo '#submodules'
+    submodules "$base" "$commit" "" 0
+}
+
 # Returns whether more history cannot change the merge base.
 is_deep_enough() {
     [ -s "$HOME/git/shallow" ] || return 0
@@ -51,7 +124,7 @@ is_deep_enough() {
 ours init --quiet --bare --template= >/dev/null || exit
 nothing=$(ours hash-object -t tree /dev/null)
 if [ "$target" = none ]; then
-    fetch 1 "$origin" "$commit" || exit
+    fetch $MAX_COMMITS "$origin" "$commit" || exit
 else
     # For git, the last number means all.
     for depth in 16 256 4096 2147483647; do
@@ -59,4 +132,4 @@ else
         if is_deep_enough; then break; fi
     done
 fi
-proposal "$commit" "$target"
+proposal

@@ -1,4 +1,4 @@
-//! Asks a space for changes, with the script `space.sh`. The answer is the output of a program that may be hostile.
+//! Asks a space for the work that it has not pushed, with the script `space.sh`. The answer is the output of a program that may be hostile.
 //!
 //! Each question is a command of its own, with its own limits, so that a failure hides no other answer. None starts the space.
 
@@ -37,13 +37,6 @@ pub(super) struct Asker<'a> {
     mask: &'a Mask,
 }
 
-/// The result of one run of the script.
-pub(super) struct Answer {
-    pub(super) changes: ReviewChanges,
-    /// Whether the space has used its own copy of the target branch.
-    pub(super) is_guessed: bool,
-}
-
 impl<'a> Asker<'a> {
     pub(super) async fn new(
         app: &'a App,
@@ -58,17 +51,17 @@ impl<'a> Asker<'a> {
         Self { app, space: space.id(), admitted: admit(app, caller, space).await, remedy, mask }
     }
 
-    pub(super) fn is_admitted(&self) -> bool {
-        self.admitted.is_ok()
+    /// Returns why the caller may run nothing in the space, if so.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        self.admitted.as_ref().err().map(String::as_str)
     }
 
     /// Runs the script with these arguments.
-    pub(super) async fn ask(&self, arguments: Vec<String>) -> Answer {
+    pub(super) async fn ask(&self, arguments: Vec<String>) -> ReviewChanges {
         let mut output = Output::new(self.mask);
         let ran = timeout(TIME_LIMIT, self.run(arguments, &mut output)).await;
         let late = "the space has not sent the diff in time: try again, or use `knot space fetch`";
-        let is_guessed = output.is_guessed();
-        Answer { changes: output.finish(ran.unwrap_or_else(|_| Err(late.to_owned()))), is_guessed }
+        output.finish(ran.unwrap_or_else(|_| Err(late.to_owned())))
     }
 
     async fn run(&self, arguments: Vec<String>, output: &mut Output<'_>) -> Result<(), String> {

@@ -1,8 +1,6 @@
 # shellcheck shell=sh disable=SC2034
-# Follows `compare.sh`, in a space. It leaves the checkout's refs, index and files as they are.
+# Follows `compare.sh`, in a space, for work that is not pushed. It leaves the checkout's refs, index and files as they are.
 #
-#   branch URL COMMIT TARGET GUESS [URL...]   What merging COMMIT into TARGET would change. The other repositories
-#                                             may have the commits of submodules.
 #   unpushed URL TARGET GUESS [URL COMMIT]... The difference between the files and the newest of these commits.
 #   since COMMIT                              The difference between the files and a commit.
 #
@@ -18,9 +16,9 @@ trap 'rm -rf "$scratch"' EXIT
 trap 'exit 1' HUP PIPE TERM
 : >"$scratch/shallow"
 
-# git with the space's settings, which lead to the git gate and name the filters of files. `seconds` limits its time.
+# git with the space's settings, which lead to the git gate and name the filters of files.
 theirs() {
-    GIT_TERMINAL_PROMPT=0 GIT_OPTIONAL_LOCKS=0 GIT_NO_REPLACE_OBJECTS=1 ${seconds:+timeout "$seconds"} git \
+    GIT_TERMINAL_PROMPT=0 GIT_OPTIONAL_LOCKS=0 GIT_NO_REPLACE_OBJECTS=1 git \
         -c core.fsmonitor= -c core.hooksPath=/dev/null -c core.quotePath=false -c core.splitIndex=false \
         -c core.safecrlf=false -c gc.auto=0 -c maintenance.auto=false "$@"
 }
@@ -35,8 +33,15 @@ unfiltered() (
 
 ours() {
     env -i PATH="$PATH" GIT_CONFIG_NOSYSTEM=1 GIT_DEFAULT_HASH="$format" git -c core.commitGraph=false \
-        -c core.quotePath=false -c core.bigFileThreshold="${MAX_MIB}m" --literal-pathspecs --git-dir "$scratch/git" "$@"
+        -c core.quotePath=false -c core.bigFileThreshold="${MAX_MIB}m" --literal-pathspecs --git-dir "$scratch/git" \
+        ${shallow:+--shallow-file "$shallow"} "$@"
 }
+
+# Runs a function whose history ends where that of a shallow checkout does.
+shallowly() (
+    shallow=$scratch/shallow
+    "$@"
+)
 
 # Passes on the first notes, and says that there are more.
 few() { sed -n '1,20p; 21s/.*/#note More is left out for the same reason./p'; }
@@ -80,52 +85,25 @@ obtain() {
     has_history "$2" && return
     [ -n "$1" ] || return
     for into in git whole; do
-        theirs --git-dir "$scratch/$into" fetch --quiet --no-tags --no-recurse-submodules -- "$1" "$2" </dev/null 2>"$scratch/why"
+        theirs --git-dir "$scratch/$into" fetch --quiet --no-tags --no-recurse-submodules -- "$1" "$2" </dev/null 2>/dev/null
         has_history "$2" && return
     done
     return 1
 }
 
-# Prints git's reason for the last failed fetch after a colon, if there is one.
-why() { sed -n '1s/^/: /p' "$scratch/why" 2>/dev/null; }
-
 # Sets `target` to the commit $2 of the repository $1, or else to the commit of the ref $3.
 find_target() {
     target=$2
     obtain "$1" "$target" && return
-    [ -n "$3" ] && target=$(theirs rev-parse --quiet --verify "$3^{commit}" 2>/dev/null) && echo '#guessed'
-}
-
-# Finds the commit $1 of a submodule. Its history is not needed.
-find_commit() {
-    has_commit "$1" && return
-    for url in $others; do obtain "$url" "$1" && return; done
-    return 1
-}
-
-negotiate() (
-    seconds=5
-    theirs -c protocol.version=2 -c protocol.file.allow=never --git-dir "$scratch/git" \
-        fetch --negotiate-only --negotiation-tip="$2" -- "$1"
-)
-
-branch() {
-    url=$1 origin=$1 commit=$2 target=$3
-    obtain "$url" "$commit" || fail "it lacks the commit or its history, and cannot fetch them$(why)"
-    if [ "$3" != none ] && ! { find_target "$url" "$3" "$4" && has_history "$target"; }; then
-        [ -n "$3" ] || fail "it has no copy of the target branch"
-        fail "it lacks the target branch or its history, and cannot fetch them$(why)"
-    fi
-    shift 4
-    others=$*
-    proposal "$commit" "$target"
+    [ -n "$3" ] && target=$(theirs rev-parse --quiet --verify "$3^{commit}" 2>/dev/null) || return
+    remark "The space lacks the git host's present commit of the target branch, so it has used its own copy of that branch."
 }
 
 # Prints the newest ancestor of HEAD that is in the history of a known commit, or else an empty tree.
 newest_known() {
     head=$(theirs rev-parse --quiet --verify 'HEAD^{commit}' 2>/dev/null) && [ -n "$known" ] || head=
     # shellcheck disable=SC2086 # Each commit is a word.
-    [ -n "$head" ] && { ours merge-base "$head" $known || ours --shallow-file "$scratch/shallow" merge-base "$head" $known; } 2>/dev/null ||
+    [ -n "$head" ] && { ours merge-base "$head" $known || shallowly ours merge-base "$head" $known; } 2>/dev/null ||
         echo "$nothing"
 }
 
@@ -138,7 +116,7 @@ name_other_work() {
     done
     theirs for-each-ref --count=100 --format='%(objectname) %(refname:short)' refs/heads refs/stash | while read -r tip name; do
         # shellcheck disable=SC2086 # Each commit is a word.
-        [ "$(ours --shallow-file "$scratch/shallow" rev-list --count --stdin "$tip" --not $head $known -- <"$scratch/remote")" = 0 ] ||
+        [ "$(shallowly ours rev-list --count --stdin "$tip" --not $head $known -- <"$scratch/remote")" = 0 ] ||
             note "$name${1:+ in $1} has further commits, which are left out: they are neither pushed nor checked out."
     done
 } 2>/dev/null
@@ -245,18 +223,17 @@ unpushed() {
     done
     base=$(newest_known)
     [ "$base" = "$nothing" ] || echo "#base $base"
+    if head=$(theirs rev-parse --quiet --verify 'HEAD^{commit}' 2>/dev/null); then
+        # shellcheck disable=SC2086 # Each commit is a word.
+        shallowly commits "$head" --not $known 2>/dev/null ||
+            remark "The list of commits can be incomplete: git cannot read their history."
+    fi
     name_work_trees
     files "$base" "" 0
 }
 
-mode=$1 known='' seconds='' format=sha1
+mode=$1 known='' shallow='' format=sha1
 shift
-if [ "$mode" = branch ]; then
-    [ ${#2} != 64 ] || format=sha256
-    prepare
-    branch "$@"
-    exit
-fi
 [ "$(theirs rev-parse --show-object-format 2>/dev/null)" != sha256 ] || format=sha256
 prepare
 [ -n "$top" ] || fail "git finds no checkout: $(theirs rev-parse --show-toplevel 2>&1 | head -n 1)"

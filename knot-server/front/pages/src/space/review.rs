@@ -1,10 +1,11 @@
 //! The tab with the work of a confined token. A deleted space has it as a page of its own.
 
 use askama::Template;
-use axum::{extract::State, response::Response};
+use axum::{extract::State, http::HeaderMap, response::Response};
 use knot_api::review::Review;
+use knot_core::{model::Space, replica::Doc};
 use knot_server_http::{html::html, http::extract::PathParam};
-use knot_server_rules::review::{find, read};
+use knot_server_rules::review::{find, has_work, read};
 use knot_server_state::app::App;
 
 use super::{SpaceVisit, Tab};
@@ -17,17 +18,31 @@ struct DeletedReviewPage {
     review: Review,
 }
 
+/// Whether a space has work to review, and so has this tab.
+pub(super) struct HasWork(pub(super) bool);
+
+impl HasWork {
+    pub(super) fn of(app: &App, space: &Doc<Space>) -> Self {
+        Self(has_work(&app.replica, space))
+    }
+}
+
 pub(crate) async fn page(
     State(app): State<App>,
     visitor: Visitor,
     visit: Result<SpaceVisit, Response>,
     PathParam(key): PathParam,
+    headers: HeaderMap,
 ) -> Response {
     let space = match find(&app, &visitor.caller, &key) {
         Ok(space) => space,
         Err(problem) => return visitor.show_problem(problem),
     };
-    let review = read(&app, &visitor.caller, &space, true).await;
+    // A page that refreshes itself keeps the review that it shows.
+    let review = match headers.contains_key("knot-shown") {
+        true => Review { name: space.name.clone(), ..Review::default() },
+        false => read(&app, &visitor.caller, &space, true).await,
+    };
     match visit {
         Ok(visit) => visit.show(&app, Ok(Tab::Review(Box::new(review)))).await,
         Err(_) => html(&DeletedReviewPage { chrome: visitor.chrome, review }),

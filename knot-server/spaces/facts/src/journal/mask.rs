@@ -1,11 +1,11 @@
-//! The mask for all that a review shows. It depends on no right, because a space keeps what it was given.
+//! The masks for all that a review shows. They depend on no right, because a space keeps what it was given.
 //! No token can read the result, and so none can test its guesses with it.
 
 use std::collections::BTreeSet;
 
 use knot_core::{
     id::DocId,
-    model::{Space, Template, Variable},
+    model::{Secret, SecretKind, Space, Template, Variable},
     replica::{Doc, Replica},
     schema::{Entity, FieldValue as _, Fields, Scalar},
     secrets::{Keyring, Sealed, SecretLocation},
@@ -14,14 +14,22 @@ use knot_templates::render;
 use tokio::task::spawn_blocking;
 
 use super::line;
-use crate::{mask::Mask, resolved_template::secret_values, secrets::ever_given};
+use crate::{
+    mask::Mask,
+    resolved_template::secret_values,
+    secrets::{Holder, ever_given},
+};
 
 /// Returns the mask for the present values of a space's secrets.
 pub(super) fn present(keyring: &Keyring, space: &Doc<Space>) -> Mask {
+    present_with(keyring, space, &ever_given(keyring.replica(), space))
+}
+
+fn present_with(keyring: &Keyring, space: &Doc<Space>, secrets: &[Doc<Secret>]) -> Mask {
     let (replica, mut mask) = (keyring.replica(), Mask::default());
     let template = template(replica, space);
     let variables = template.iter().flat_map(|template| render::variables(template).into_keys());
-    for (doc, fields) in holders(replica, space, &variables.collect()) {
+    for (doc, fields) in holders(replica, space, secrets, &variables.collect()) {
         add_sealed(&mut mask, keyring, doc, fields);
     }
     // The default of a secret parameter is not sealed.
@@ -34,14 +42,34 @@ pub(super) fn present(keyring: &Keyring, space: &Doc<Space>) -> Mask {
 /// Returns the mask for a review. The files and the environment of a space can also have values that were replaced
 /// since, and those of variables that its template no longer names.
 pub async fn review_mask(keyring: &Keyring, space: &Doc<Space>) -> Mask {
-    let (replica, mut mask) = (keyring.replica(), present(keyring, space));
+    past_and_present(keyring, space, &ever_given(keyring.replica(), space)).await
+}
+
+/// Like [`review_mask`], for the text of git. It spares the owner's variables that a confined space does not get: many
+/// have values such as `postgres`, which would hide ordinary code.
+pub async fn diff_mask(keyring: &Keyring, space: &Doc<Space>) -> Mask {
+    let replica = keyring.replica();
+    let mut secrets = ever_given(replica, space);
+    let token = space.confined_to.and_then(|id| replica.get(id).or_else(|| replica.deleted(id)));
+    if let Some(token) = token {
+        secrets.retain(|secret| {
+            secret.secret_kind != Some(SecretKind::Variable)
+                || !matches!(Holder::of(secret), Some(Holder::User(_)))
+                || token.secrets.contains(&secret.id())
+        });
+    }
+    past_and_present(keyring, space, &secrets).await
+}
+
+async fn past_and_present(keyring: &Keyring, space: &Doc<Space>, secrets: &[Doc<Secret>]) -> Mask {
+    let (replica, mut mask) = (keyring.replica(), present_with(keyring, space, secrets));
     let mut variables = BTreeSet::new();
     for (_, value) in ever_written(replica, space.template.into()).await {
         let Scalar::Text(text) = value else { continue };
         let names = render::names_in(&text).into_iter();
         variables.extend(names.filter_map(|name| Some(name.strip_prefix("var.")?.to_owned())));
     }
-    for (doc, _) in holders(replica, space, &variables) {
+    for (doc, _) in holders(replica, space, secrets, &variables) {
         add_sealed(&mut mask, keyring, doc, ever_written(replica, doc).await);
     }
     mask
@@ -56,6 +84,7 @@ fn template(replica: &Replica, space: &Space) -> Option<Doc<Template>> {
 fn holders(
     replica: &Replica,
     space: &Doc<Space>,
+    secrets: &[Doc<Secret>],
     names: &BTreeSet<String>,
 ) -> Vec<(DocId, Fields)> {
     fn holder<E: Entity>(doc: &Doc<E>) -> (DocId, Fields) {
@@ -64,7 +93,7 @@ fn holders(
     let mut variables = replica.all_deleted::<Variable>();
     variables.extend(replica.list::<Variable>().iter().cloned());
     let mut all = vec![holder(space)];
-    all.extend(ever_given(replica, space).iter().map(holder));
+    all.extend(secrets.iter().map(holder));
     all.extend(variables.iter().filter(|one| names.contains(&one.name)).map(holder));
     all
 }
