@@ -19,6 +19,25 @@ pub fn grants_hold(replica: &Replica, space: &Space) -> bool {
     replica.get(space.owner()).is_none_or(|owner| !space.predates(owner.takeover_count()))
 }
 
+/// Returns whether the owner of a space is disabled. The space then must not run, and its shared ports, forwards and
+/// schedule rest until the owner is enabled again.
+pub fn is_suspended(replica: &Replica, space: &Space) -> bool {
+    replica.get(space.owner()).is_some_and(|owner| !owner.disabled.is_empty())
+}
+
+/// Returns whether a user is known to have no right as a guest of a space. What the user has started there as a guest
+/// must then end.
+pub fn is_former_guest(replica: &Replica, space: &Space, user: Id<User>) -> bool {
+    let is_barred = match replica.get(user) {
+        Some(user) => {
+            !user.disabled.is_empty() || !rights(replica, &user).0.contains(Permission::OwnSpaces)
+        }
+        None => replica.tombstone(user).is_some(),
+    };
+    user != space.owner()
+        && (is_barred || !space.is_shared_with(user) || !grants_hold(replica, space))
+}
+
 /// Returns whether a user may use a template now, and with it the template's secrets.
 pub fn may_use_template(replica: &Replica, user: Id<User>, template: &Template) -> bool {
     template.everybody == Some(true)
