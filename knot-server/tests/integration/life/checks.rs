@@ -135,7 +135,9 @@ impl Stage {
         ensure(refusal.is_null() || *refusal == known, || {
             format!("the home of #{n} says {refusal}")
         })?;
-        ensure(seen["observed"] == "running", || {
+        // The server that has accepted the step may not have known that.
+        let is_suspended = seen["cause"] == "stopped because its owner was disabled";
+        ensure(seen["observed"] == "running" || is_suspended, || {
             format!("the step has stopped #{n}: {}", seen["cause"])
         })
     }

@@ -73,7 +73,7 @@ pub fn valid(app: &App, user: &Doc<User>) -> Vec<SignIn> {
     let mut sessions: Vec<_> = records.flat_map(|(_, record)| record.sessions).collect();
     sessions.retain(|session| {
         let ended = user.ended_sessions.contains_key(&session.id);
-        session.basis == basis && session.expires > now && !ended
+        session.basis == basis && session.expires > now && !ended && user.disabled.is_empty()
     });
     sessions.sort_by_key(|session| Reverse(session.started));
     sessions

@@ -124,9 +124,7 @@ pub async fn make_admin(
     };
     batch.edit(user, |edit| {
         edit.insert(User::roles, &ADMIN.to_owned());
-        for mark in edit.disabled.keys().cloned().collect::<Vec<_>>() {
-            edit.remove_entry(User::disabled, &mark);
-        }
+        lift(edit, edit.disabled.keys().cloned().collect());
         Ok(())
     });
     if let Some(password) = password {
@@ -333,12 +331,21 @@ pub async fn enable(
     author: Author,
 ) -> Result<Committed<User>, EditError> {
     let edit = replica.edit(user, author, |edit| {
-        for mark in edit.disabled.keys().cloned().collect::<Vec<_>>() {
-            edit.remove_entry(User::disabled, &mark);
-        }
+        lift(edit, edit.disabled.keys().cloned().collect());
         Ok(())
     });
     edit.await
+}
+
+/// Lifts the disablings with these marks. The sessions from before them stay ended, because a thief may have one.
+pub fn lift(edit: &mut Edit<'_, User>, marks: Vec<String>) {
+    let is_enabled = !marks.is_empty() && edit.disabled.keys().all(|one| marks.contains(one));
+    for lifted in marks {
+        edit.remove_entry(User::disabled, &lifted);
+    }
+    if is_enabled {
+        edit.insert(User::sign_outs, &mark());
+    }
 }
 
 /// Returns the marks with which a provider has disabled a user.

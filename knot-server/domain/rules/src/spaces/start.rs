@@ -108,6 +108,7 @@ async fn set_running(
     let author = caller.map_or(Author::Server(app.replica.me()), Caller::author);
     let template: Doc<Template> =
         app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
+    check_owner(app, space)?;
     check_dependencies(app, caller, space)?;
     if ended.is_some() {
         check_can_restart(app, space, space.placement.server).await?;
@@ -229,6 +230,19 @@ pub(super) fn check_has_volumes(
              engine, and no backup has it; stop the space, and start it with `--with-empty-volumes`"
         ),
     ))
+}
+
+/// Returns an error if the owner of a space is disabled. A start would run the owner's scripts and programs again.
+fn check_owner(app: &App, space: &Doc<Space>) -> Result<(), Problem> {
+    if !knot_rights::is_suspended(&app.replica, space) {
+        return Ok(());
+    }
+    let detail = format!(
+        "{} cannot start, because its owner is disabled: ask an admin to enable the owner, or to give the space to \
+         another user",
+        Lookup::new(app).space_name(space)
+    );
+    Err(Problem::new(Code::Forbidden, detail))
 }
 
 /// Returns an error if a dependency of a space is stopped. A dependency that is starting is enough:

@@ -133,7 +133,7 @@ async fn a_reset_ends_sessions_and_tokens_and_disabling_ends_all_access() {
     users::disable(replica, bert.id(), "left".to_owned(), *author).await.unwrap();
     assert_eq!(check(), [Err(Rejection::Invalid); 4]);
     users::enable(replica, bert.id(), *author).await.unwrap();
-    assert_eq!(check()[2..], [Ok(()); 2]);
+    assert_eq!(check()[2..], [Err(Rejection::Invalid), Ok(())], "the session stays ended");
 }
 
 #[tokio::test]

@@ -150,12 +150,12 @@ impl Wanted {
         edit.set_sparse(User::active_omitted, self.active.is_none());
         let Some(active) = self.active else { return };
         let old: Vec<_> = scim_marks(edit).cloned().collect();
-        old.iter().for_each(|mark| edit.remove_entry(User::disabled, mark));
         if !active {
             // Always a new mark, since another partition may have lifted the old ones.
             let reason = format!("inactive at {provider}");
             edit.put(User::disabled, &format!("{SCIM_MARK}{}", mark()), reason);
         }
+        knot_server_rules::accounts::users::lift(edit, old);
     }
 }
 

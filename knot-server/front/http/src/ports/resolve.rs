@@ -9,7 +9,7 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 use knot_rights::{
-    grants_hold,
+    grants_hold, is_suspended,
     principal::{Principal, reaches},
 };
 use knot_server_state::{

@@ -1,5 +1,5 @@
 //! Decides when the home starts or stops a space by itself: because of its schedule, after too long
-//! without use, at its maximum uptime, or without an owner. This is a pure function.
+//! without use, at its maximum uptime, or without an active owner. This is a pure function.
 //!
 //! A schedule acts once at each edge, when its hours begin or end. The space's record says up to
 //! when the schedule was processed. So a home that was down acts only on the last edge that it
@@ -24,6 +24,28 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long users may postpone a stop if the template does not say, in seconds.
 const DEFAULT_POSTPONEMENT: u64 = 3_600;
 
+/// The state of the account that owns a space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// It is enabled, or has not arrived yet.
+    Active,
+    /// It is disabled.
+    Disabled,
+    /// It was deleted.
+    Deleted,
+}
+
+impl Owner {
+    /// Returns why the owner's spaces must not run.
+    fn objection(self) -> Option<&'static str> {
+        match self {
+            Self::Active => None,
+            Self::Disabled => Some("stopped because its owner was disabled"),
+            Self::Deleted => Some("stopped because its owner was deleted: give it to another user"),
+        }
+    }
+}
+
 /// Everything that the decision depends on.
 #[derive(Clone, Debug)]
 pub struct Inputs<'a> {
@@ -35,8 +57,8 @@ pub struct Inputs<'a> {
     pub template: Option<&'a Template>,
     /// The time zone of the space's owner.
     pub zone: &'a str,
-    /// Whether the space's owner was deleted.
-    pub ownerless: bool,
+    /// The state of the space's owner.
+    pub owner: Owner,
     /// The last report from the agent of the running generation.
     pub report: Option<&'a Report>,
     /// The time on the home's clock.
@@ -60,8 +82,9 @@ pub enum Action {
 /// Decides what to do now. The maximum uptime ends a space only if its age `is_certain`.
 pub fn decide(inputs: &Inputs<'_>, is_certain: bool) -> Action {
     let Inputs { space, status, template, now, .. } = *inputs;
-    if inputs.ownerless && space.desired == DesiredState::Running {
-        let reason = "stopped because its owner was deleted: give it to another user";
+    if let Some(reason) = inputs.owner.objection()
+        && space.desired == DesiredState::Running
+    {
         return Action::Stop(reason.to_owned(), status.schedule.clone());
     }
     let Some(template) = template else { return Action::Wait(None) };
@@ -125,7 +148,9 @@ fn follow_schedule(
     if !edge.begins && runs && postponed(inputs, template, edge.at).0 > now {
         return None;
     }
-    let starts = space.desired == DesiredState::Stopped && template.schedule_starts;
+    let starts = space.desired == DesiredState::Stopped
+        && template.schedule_starts
+        && inputs.owner == Owner::Active;
     Some(match edge.begins {
         true if starts => Action::Start("started by its schedule".to_owned(), mark),
         false if runs => Action::Stop("stopped by its schedule".to_owned(), mark),

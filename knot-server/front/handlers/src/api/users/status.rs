@@ -12,12 +12,12 @@ use crate::api::endpoint::handlers;
 handlers! {
     /// Disables a user: ends all sessions and connections, on each server as soon as it learns of it.
     ///
-    /// Nothing is deleted. Requires the permission `users`, and all permissions of the user.
+    /// The user's spaces stop, and nobody can start them. Their shared ports and schedules rest. Requires the permission `users`, and all permissions of the user.
     DISABLE_USER => disable { request_body = DisableUser, responses((status = 200, body = User)) }
 
     /// Enables a user again, unless another server disables the user at the same time.
     ///
-    /// Sessions, API tokens and SSH keys that are still valid work again. Requires the permission
+    /// API tokens, SSH keys, shared ports and schedules work again. Sessions stay ended, and spaces stay stopped. Requires the permission
     /// `users`, and all permissions of the user. If SCIM has deactivated the user, only the identity provider
     /// can undo that, as long as it has a token.
     ENABLE_USER => enable { responses((status = 200, body = User)) }

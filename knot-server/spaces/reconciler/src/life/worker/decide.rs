@@ -280,7 +280,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             status: &self.status,
             template: self.template.as_deref(),
             zone: &self.zone,
-            ownerless: self.ownerless,
+            owner: self.owner,
             report: self.report.as_ref(),
             now: self.now,
         })

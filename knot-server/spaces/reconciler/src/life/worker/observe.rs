@@ -21,6 +21,7 @@ use super::{
     decide::{Observation, Request},
     platform,
 };
+use crate::plan::policy::Owner;
 use crate::{context::given_secrets, files::volumes, setup::basis};
 
 impl Worker {
@@ -52,7 +53,11 @@ impl Worker {
         let job = engines.job(self.space.uuid());
         let managed_elsewhere = self.is_managed_elsewhere(space.as_deref(), job.as_ref()).await;
         let owner = own_space.and_then(|space| replica.get(space.owner()));
-        let ownerless = own_space.is_some_and(|space| replica.tombstone(space.owner()).is_some());
+        let owner_state = match own_space {
+            Some(space) if replica.tombstone(space.owner()).is_some() => Owner::Deleted,
+            Some(space) if knot_rights::is_suspended(replica, space) => Owner::Disabled,
+            _ => Owner::Active,
+        };
         let mut instances = engines.instances_of(self.space.uuid(), platform(&status.driver));
         // On a shared engine, the home also stops the instance of an earlier home.
         let earlier =
@@ -98,7 +103,7 @@ impl Worker {
             report,
             template,
             zone: owner.map(|owner| owner.time_zone.clone()).unwrap_or_default(),
-            ownerless,
+            owner: owner_state,
             waits_for,
             stand_in_index: self.stand_in_index(&status),
             home,

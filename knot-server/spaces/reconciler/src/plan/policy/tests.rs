@@ -38,7 +38,7 @@ impl Home {
                     status: &self.status,
                     template: Some(&self.template),
                     zone: "UTC",
-                    ownerless: false,
+                    owner: Owner::Active,
                     report: self.report.as_ref(),
                     now,
                 },
@@ -168,19 +168,38 @@ fn an_idle_space_is_stopped_unless_its_agent_does_not_report() {
 }
 
 #[test]
-fn a_space_stops_when_its_owner_is_deleted() {
+fn a_space_stops_when_its_owner_is_deleted_or_disabled() {
     let (mut space, status) = (Space::default(), SpaceStatus::default());
-    let decide = |space: &Space| {
+    let decide = |space: &Space, owner| {
         let (template, report, now) = (None, None, Timestamp(MONDAY));
-        decide(
-            &Inputs { space, status: &status, template, zone: "", ownerless: true, report, now },
-            true,
-        )
+        decide(&Inputs { space, status: &status, template, zone: "", owner, report, now }, true)
     };
-    space.desired = DesiredState::Running;
-    assert!(matches!(decide(&space), Action::Stop(reason, None) if reason.contains("owner")));
-    space.desired = DesiredState::Stopped;
-    assert_eq!(decide(&space), Action::Wait(None));
+    for (owner, word) in [(Owner::Deleted, "deleted"), (Owner::Disabled, "disabled")] {
+        space.desired = DesiredState::Running;
+        let action = decide(&space, owner);
+        assert!(matches!(action, Action::Stop(reason, None) if reason.contains(word)));
+        space.desired = DesiredState::Stopped;
+        assert_eq!(decide(&space, owner), Action::Wait(None));
+    }
+}
+
+#[test]
+fn a_schedule_starts_only_the_space_of_an_active_owner() {
+    let hours = knot_core::model::TimeRange { from: 60, to: 120 };
+    let schedule = [("mon".to_owned(), hours)].into();
+    let template = Template { schedule, schedule_starts: true, ..Template::default() };
+    let rule = Schedule::new(&template.schedule, "UTC").unwrap().text().to_owned();
+    let schedule = Some(ScheduleCursor { rule, processed_until: Timestamp(MONDAY) });
+    let status = &SpaceStatus { schedule, ..SpaceStatus::default() };
+    let space = &Space { desired: DesiredState::Stopped, ..Space::default() };
+    let (template, now) = (Some(&template), Timestamp(MONDAY).plus(Duration::from_secs(90 * 60)));
+    let decide = |owner| {
+        decide(&Inputs { space, status, template, zone: "UTC", owner, report: None, now }, true)
+    };
+    assert!(matches!(decide(Owner::Active), Action::Start(..)));
+    for owner in [Owner::Disabled, Owner::Deleted] {
+        assert!(matches!(decide(owner), Action::Mark(Some(_))), "the edge passes");
+    }
 }
 
 #[test]
@@ -200,7 +219,7 @@ fn the_maximum_uptime_waits_until_the_age_is_certain() {
     let Home { space, status, template, .. } = &home;
     let (template, now) = (Some(template), Timestamp(MONDAY + 2 * HOUR));
     let inputs =
-        Inputs { space, status, template, zone: "UTC", ownerless: false, report: None, now };
+        Inputs { space, status, template, zone: "UTC", owner: Owner::Active, report: None, now };
     assert_eq!(decide(&inputs, false), Action::Wait(Some(now.plus(RECHECK_INTERVAL))));
     assert!(matches!(decide(&inputs, true), Action::Stop(..)));
 }
@@ -231,7 +250,7 @@ fn a_postponed_stop_comes_at_the_announced_hour_and_within_the_bound() {
                 status,
                 template: Some(template),
                 zone: "UTC",
-                ownerless: false,
+                owner: Owner::Active,
                 report: None,
                 now,
             };

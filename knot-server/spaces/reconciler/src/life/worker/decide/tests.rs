@@ -71,7 +71,7 @@ fn running() -> Seen {
         report: Some(Report { startup: Startup::Done, ..Report::default() }),
         template: Some(Box::default()),
         zone: String::new(),
-        ownerless: false,
+        owner: policy::Owner::Active,
         waits_for: Vec::new(),
         stand_in_index: 0,
         home: None,
