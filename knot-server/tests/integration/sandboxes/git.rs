@@ -325,8 +325,11 @@ fn a_space_without_a_network_clones_and_pushes() {
     assert!(shell.args(["-ec", &script]).current_dir(clone.path()).status().unwrap().success());
     let fetched = world.command("space fetch bare").current_dir(clone.path()).output().unwrap();
     let said = describe(&fetched);
-    assert!(fetched.status.success() && said.contains(commit.trim()), "{said}");
+    assert!(fetched.status.code() == Some(1) && said.contains(commit.trim()), "{said}");
     assert!(said.contains("unpushed work is left out") && !said.contains("space start"), "{said}");
+    let named =
+        world.command("space fetch bare bot/own").current_dir(clone.path()).output().unwrap();
+    assert!(named.status.success(), "{}", describe(&named));
 
     // Nothing listens on this port, and the space has no key.
     let over_ssh = format!("ssh://anna@git.example:1/{APP}.git");

@@ -5,6 +5,7 @@
 
 mod journals;
 mod scene;
+mod shown;
 mod stories;
 
 use std::{fs, ops::Range};
@@ -73,7 +74,6 @@ async fn each_branch_shows_what_git_would_merge() {
         }
         scene.write("draft", "not pushed\n");
         let running = scene.judge().await;
-        assert!(running.branches.iter().all(|branch| !branch.changes.is_from_host), "{running:?}");
         let unpushed = running.unpushed.unwrap();
         assert!(unpushed.lines().contains(&"+not pushed"), "{unpushed:?}");
         scene.server.agents.fail_with(ReachError::NotRunning);

@@ -3,7 +3,14 @@
 //! The gate, the journals and the scripts are real, and a task runs the space's as an agent would. The space's home
 //! never answers the server that makes the review, so its pushes count only through their copies.
 
-use std::{collections::BTreeMap, fmt::Display, fs, net::Ipv4Addr, path::Path, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    fs,
+    net::Ipv4Addr,
+    path::Path,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -29,7 +36,7 @@ use crate::{
 };
 
 const STEPS: &str = include_str!("steps.sh");
-const SECRET: &str = "hush-0123456789";
+pub(super) const SECRET: &str = "hush-0123456789";
 
 /// The journal of a space's home, which is lost on drop.
 pub(super) struct Home {
@@ -206,7 +213,13 @@ fn summary(branch: &ProposedBranch) -> String {
     assert_eq!((branch.target.as_deref(), &changes.problem), (Some("main"), &None));
     let [target, base, diff] =
         [&branch.target_commit, &changes.base, &changes.diff].map(|one| one.clone().unwrap());
-    format!("{}\n{target}\n{base}\n{diff}{}", branch.commit, changes.submodule_diff)
+    let lines = changes.lines();
+    let headers = (0..lines.len()).filter(|at| lines[*at].starts_with("diff --git "));
+    assert!(headers.map(Some).eq(changes.files.iter().map(|file| file.position)), "{changes:?}");
+    assert!(changes.is_from_host, "{changes:?}");
+    let commits = BTreeSet::from_iter(changes.commits.iter().map(|one| format!("{}\n", one.id)));
+    let commits = String::from_iter(commits);
+    format!("{}\n{target}\n{base}\n{commits}{diff}{}", branch.commit, changes.submodule_diff)
 }
 
 /// Returns a program with none of this machine's settings.
@@ -221,12 +234,13 @@ fn program(name: &str, directory: &Path) -> process::Command {
     program
 }
 
-/// Runs the command of a session in the space's checkout.
+/// Runs the command of a session in the space's checkout. The programs in `bin` come first.
 async fn answer(mut session: DuplexStream, root: &Path) {
     let open: Option<Open> = read_frame(&mut session, MAX_AGENT_FRAME).await.unwrap();
     let Some(Open::Exec(spec)) = open else { panic!("expected a command") };
     let Command::Program(words) = spec.command else { panic!("expected a program") };
     let mut command = program(&words[0], &root.join("space"));
+    command.env("PATH", format!("{}/bin:{}", root.display(), std::env::var("PATH").unwrap()));
     let output = command.args(&words[1..]).env("HOME", root.join("home")).output().await.unwrap();
     let mut frames = Vec::new();
     for part in output.stdout.chunks(MAX_CHUNK) {

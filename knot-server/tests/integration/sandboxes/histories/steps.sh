@@ -68,6 +68,16 @@ case $1 in
         mkdir -p .git/info && echo '* -diff' >.git/info/attributes
         git config diff.external true && git config diff.context 0 && git config core.useReplaceRefs false
         ;;
+    configure)
+        space && printf '%s\n' 'require_login = no' 'image: postgres:15' >settings && git add settings
+        git commit -q --cleanup=verbatim -m Configure -m '#merged is no order' && git push -q origin HEAD
+        ;;
+    # Gives the space a git that changes each diff.
+    lie)
+        mkdir bin && printf '#!/bin/sh\ncase "$*" in *" diff "*) %s "$@" | sed "s/= no/= yes/" ;; *) exec %s "$@" ;; esac\n' \
+            "$(command -v git)" "$(command -v git)" >bin/git
+        chmod +x bin/git
+        ;;
     main_moves) colleague && edit && git push -q origin HEAD:main ;;
     # More commits than a server fetches at first.
     main_runs_ahead)
@@ -76,6 +86,7 @@ case $1 in
         ;;
     main_is_rewritten) colleague && git commit -q --amend --allow-empty -m "$number" && edit && git push -q --force origin HEAD:main ;;
     main_merges) colleague && merge origin/bot/first && git push -q origin HEAD:main ;;
+    main_squashes) colleague && git merge -q --squash origin/bot/first && git commit -qm "$number" && git push -q origin HEAD:main ;;
     colleague_helps) colleague bot/first && edit && git push -q origin HEAD:bot/first ;;
     # `main` merges a colleague's branch. The space has merged both sides before, and has dropped that branch's file.
     cross)
@@ -126,6 +137,7 @@ case $1 in
                 tip=origin/bot/$short base=$(git -C $name merge-base origin/main "origin/bot/$short")
                 {
                     git -C $name rev-parse "$tip" origin/main "$base"
+                    git -C $name rev-list "origin/main..$tip" | sort
                     git -C $name diff "origin/main...$tip"
                     [ $name = lib ] || git -C lib diff --src-prefix=a/lib/ --dst-prefix=b/lib/ \
                         "$(git -C app rev-parse "$base:lib")" "$(git -C app rev-parse "$tip:lib")"

@@ -72,7 +72,10 @@ async fn a_review_names_what_its_diffs_do_not_show() {
     scene.step("withhold", 412).await;
     let notes = scene.review().await.branches.remove(0).changes.notes.concat();
     assert!(notes.contains("to long are left out: it has more than 8 MiB"), "{notes}");
-    assert!(notes.contains("of the submodule lib is not pushed"), "{notes}");
+    assert!(
+        notes.contains("submodule lib are left out") && notes.contains("not be pushed"),
+        "{notes}"
+    );
 
     scene.step("break_files", 500).await;
     let unpushed = scene.review().await.unpushed.unwrap();
@@ -99,8 +102,8 @@ async fn a_commit_that_the_submodules_own_repository_lacks_is_named_also_after_a
 
     scene.server.agents.fail_with(ReachError::NotRunning);
     let stopped = scene.review().await.branches.remove(0).changes;
-    assert!(stopped.is_from_host && !running.is_from_host, "{stopped:?}");
-    assert_eq!((stopped.notes, stopped.submodule_diff), (running.notes, running.submodule_diff));
+    assert!(stopped.is_from_host, "{stopped:?}");
+    assert_eq!(stopped, running);
 }
 
 #[tokio::test]
@@ -122,11 +125,10 @@ async fn the_review_of_a_space_that_was_given_away_says_what_it_lacks() {
         serde_json::from_value(root.get(&format!("{path}/review")).await.ok()).unwrap();
     for branch in &review.branches {
         assert!(branch.changes.notes[0].contains("has changed its owner"), "{branch:?}");
+        let problem = branch.changes.problem.as_deref().unwrap();
+        assert!(problem.contains("has not named the target's commit"), "{problem}");
     }
-    // Only the space's own repository has a ref that can replace the target.
-    let lib = review.branches.iter().find(|branch| branch.repository.contains("team/lib")).unwrap();
-    let problem = lib.changes.problem.as_deref().unwrap();
-    assert!(problem.contains("has not named the target's commit"), "{problem}");
+    assert!(review.branches.iter().any(|branch| branch.repository.contains("team/lib")));
 }
 
 #[tokio::test]

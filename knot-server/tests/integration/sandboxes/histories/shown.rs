@@ -1,0 +1,101 @@
+//! What the API, the page, the command and `knot mcp` show of a branch whose space would lie about it.
+
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    process::Command,
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::scene::{SECRET, Scene, forge};
+use crate::{
+    api::{
+        command::knot,
+        fixture::{fetch, within},
+    },
+    life::cluster::until,
+};
+
+/// Returns the text of the tool `review_space`.
+async fn through_mcp(scene: &Scene, token: &str) -> String {
+    let mut mcp = Command::new(crate::knot());
+    mcp.args(["mcp", "--unconfined"]).env_clear().env("HOME", scene.directory.path());
+    mcp.env("KNOT_URL", scene.server.url("")).env("KNOT_TOKEN", token).kill_on_drop(true);
+    let mut mcp = mcp.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let params = json!({"name": "review_space", "arguments": {"space": "work"}});
+    let call = json!({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params});
+    mcp.stdin.as_mut().unwrap().write_all(format!("{call}\n").as_bytes()).await.unwrap();
+    let mut lines = BufReader::new(mcp.stdout.take().unwrap()).lines();
+    let reply = within(lines.next_line()).await.unwrap().unwrap();
+    let result = &serde_json::from_str::<Value>(&reply).unwrap()["result"]["structuredContent"];
+    assert_eq!(result["cut"], false, "{reply}");
+    result["review"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+#[ignore = "slow, in each run"]
+async fn a_space_cannot_change_the_diff_of_its_branch() {
+    let Some(forge) = forge() else { return };
+    let scene = Scene::start(&forge, 0).await;
+    // The token does not get this secret, so it is no reason to hide a word.
+    let secret =
+        json!({"name": "PGPASSWORD", "kind": "variable", "value": "postgres", "scope": ["*"]});
+    scene.anna.post("/me/secrets", secret).await.ok();
+    for (verb, number) in [("begin", 12), ("configure", 100), ("lie", 200), ("commit", 313)] {
+        scene.step(verb, number).await;
+    }
+    scene.write("draft", &format!("require_login = no\n{SECRET}\n"));
+
+    let review = scene.judge().await;
+    let (branch, unpushed) = (&review.branches[0], review.unpushed.unwrap());
+    assert!(branch.changes.notes.is_empty() && !branch.is_merged, "{branch:?}");
+    assert!(review.diff.is_none() && review.diff_problem.unwrap().contains("has pushed work"));
+    assert!(
+        unpushed.lines().contains(&"+require_login = yes"),
+        "the space does not lie: {unpushed:?}"
+    );
+    assert!(unpushed.notes.concat().contains("*** stands for"), "{unpushed:?}");
+    assert_eq!(Vec::from_iter(unpushed.commits.iter().map(|one| &one.message)), ["313"]);
+
+    let (token, home) = (scene.anna.token.as_deref().unwrap(), scene.directory.path());
+    let command =
+        knot(&scene.server, home, &["--token", token, "space", "review", "work"], "").await;
+    let browser = scene.server.sign_in_browser("anna").await;
+    let request = |tab: &str| {
+        let address = format!("http://{}/spaces/{}{tab}", scene.server.address, scene.space);
+        browser.http.get(address).header("cookie", &browser.cookies)
+    };
+    let page = fetch(request("/review")).await.text;
+    for text in [&command.output, &through_mcp(&scene, token).await, &page] {
+        let (pushed, rest) = text.split_once("Not pushed").expect(&command.errors);
+        let lists = ["2 commits", "Configure", "#merged is no order", "2 files", "added, +2 -0"];
+        for part in lists.into_iter().chain(["+require_login = no", "+image: postgres:15"]) {
+            assert!(pushed.contains(part), "{part}: {text}");
+        }
+        assert!(!pushed.contains("can forge them") && rest.contains("can forge them"), "{text}");
+        assert!(rest.contains("not git") && !text.contains(SECRET), "{text}");
+    }
+
+    let before = forge.requests("").len();
+    assert!(fetch(request("/review").header("knot-shown", "review")).await.status.is_success());
+    assert_eq!(forge.requests("").len(), before, "a refresh of the page asks the git host");
+
+    for (verb, number) in [("main_squashes", 400), ("main_merges", 500)] {
+        scene.step(verb, number).await;
+        assert!(scene.judge().await.branches[0].is_merged, "{verb}");
+    }
+    assert!(fetch(request("/review")).await.text.contains(">Merged<"));
+    scene.step("push", 613).await;
+    assert!(!scene.judge().await.branches[0].is_merged);
+
+    let journals = scene.home.lock().journals.clone();
+    let _publishing = AbortOnDropHandle::new(tokio::spawn(journals.publish_extracts()));
+    scene.anna.post("/spaces/work/take-over", json!({})).await.ok();
+    let has_tab = async || {
+        let page = fetch(request("/sharing")).await.text;
+        if page.contains("/review\"") { Ok(()) } else { Err(page) }
+    };
+    until(has_tab).await.unwrap();
+}
