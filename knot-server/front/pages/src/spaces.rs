@@ -149,7 +149,7 @@ impl fmt::Display for Outage {
 }
 
 /// The header in which an open page names its rows when it refreshes.
-const SHOWN: &str = "knot-shown";
+pub(crate) const SHOWN: &str = "knot-shown";
 
 pub(super) async fn page(
     State(app): State<App>,

@@ -71,7 +71,7 @@ check_pushed() {
 # Like `compare`, for the files inside submodules. $4 is the depth.
 submodules() (
     moved "$1" "$2" | while read -r old new path; do
-        if [ "$4" -lt $MAX_DEPTH ] && { [ "$old" = "$nothing" ] || find_commit "$old"; } && find_commit "$new" &&
+        if [ "$4" -lt "$MAX_DEPTH" ] && { [ "$old" = "$nothing" ] || find_commit "$old"; } && find_commit "$new" &&
             compare "$old" "$new" "$3$path/"; then
             (
                 check_pushed "$2" "$path" "$new" "$3"
@@ -124,7 +124,7 @@ is_deep_enough() {
 ours init --quiet --bare --template= >/dev/null || exit
 nothing=$(ours hash-object -t tree /dev/null)
 if [ "$target" = none ]; then
-    fetch $MAX_COMMITS "$origin" "$commit" || exit
+    fetch "$MAX_COMMITS" "$origin" "$commit" || exit
 else
     # For git, the last number means all.
     for depth in 16 256 4096 2147483647; do

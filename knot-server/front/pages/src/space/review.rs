@@ -9,7 +9,7 @@ use knot_server_rules::review::{find, has_work, read};
 use knot_server_state::app::App;
 
 use super::{SpaceVisit, Tab};
-use crate::{Chrome, visitor::Visitor};
+use crate::{Chrome, spaces::SHOWN, visitor::Visitor};
 
 #[derive(Template)]
 #[template(path = "deleted_review.html")]
@@ -39,7 +39,7 @@ pub(crate) async fn page(
         Err(problem) => return visitor.show_problem(problem),
     };
     // A page that refreshes itself keeps the review that it shows.
-    let review = match headers.contains_key("knot-shown") {
+    let review = match headers.contains_key(SHOWN) {
         true => Review { name: space.name.clone(), ..Review::default() },
         false => read(&app, &visitor.caller, &space, true).await,
     };
