@@ -6,8 +6,8 @@ use knot_core::{id::ServerId, model::Outage, net::SecondRun};
 use knot_facts::{freshness::Freshness, servers::set_stalled};
 use knot_server_http::html::assets;
 use knot_server_monitoring::health::{
-    Contact, CpuHistory, Debounce, Disk, Fault, Overview, Probes, Pulse, Pulses, Readiness,
-    ServerOverview, Vitals, lack_of_inodes, publish_faults, publish_second_runs,
+    Contact, CpuHistory, Debounce, Disk, Fault, Handover, Overview, Probes, Pulse, Pulses,
+    Readiness, ServerOverview, Vitals, lack_of_inodes, publish_faults, publish_second_runs,
     publish_unknown_callers,
 };
 use knot_server_operations::data::StoreState;
@@ -84,6 +84,7 @@ impl Monitor {
         let is_last = !vitals.is_healthy() && self.node.healthy_peers().into_iter().all(is_waiting);
         let stall = self.stalled_since.map(|since| self.began.elapsed().saturating_sub(since));
         health.set_refuses_writes(refuses_writes(stall, is_last));
+        health.set_handover(Handover::after(stall, is_last));
         let stalled = pulses.lock().stalled();
         set_stalled(replica, stalled);
         replica.set_restored(self.node.freshness.now() == Freshness::Restored);

@@ -67,7 +67,7 @@ impl Services {
             tasks.spawn(knot_facts::migrations::owners::follow(replica.clone()));
             tasks.spawn(keeper::publish(node.clone(), app.backups.clone()));
             tasks.spawn(keeper::prune(node.clone(), app.backups.clone()));
-            tasks.spawn(knot_server_rules::spaces::confined::lapsed::follow(app.clone()));
+            tasks.spawn(knot_server_rules::spaces::programs::lapsed::follow(app.clone()));
         }
 
         tasks.spawn(addresses::watch(node.clone()));

@@ -42,7 +42,7 @@ pub use outages::Service;
 pub use overview::{Contact, Overview, ServerOverview, Zone};
 pub use paths::{Listener, PathWatch, Paths};
 pub use probes::{Probes, has_faults, publish_faults};
-pub use readiness::{Check, Debounce, Fault, Health, Readiness};
+pub use readiness::{Check, Debounce, Fault, Handover, Health, Readiness};
 pub use second_runs::publish_second_runs;
 pub use shortages::{lack_of_inodes, lack_of_open_files};
 pub use unknown_callers::publish_unknown_callers;

@@ -21,6 +21,7 @@ pub mod owners;
 pub mod parameters;
 pub mod place;
 pub mod postpone;
+pub mod programs;
 pub mod quota;
 pub mod recover;
 pub mod rehome;

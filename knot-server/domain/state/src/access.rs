@@ -15,8 +15,7 @@ mod revocation;
 
 pub use caller::{Caller, settled};
 pub use features::{
-    Feature, TurnedOff, check_feature, starts_on_connect, template, until_turned_off,
-    watch_template,
+    Feature, TurnedOff, check_feature, starts_on_connect, template, watch_template,
 };
 pub use isolation::{check_author, check_isolation, isolation, may_enter};
 pub use knot_rights::{Rights, groups_of, rights};
@@ -25,3 +24,4 @@ pub use permissions::check_acts_in_spaces;
 pub use permissions::may_see;
 pub use ports::{is_private_port, port_access};
 pub use receipt::Receipt;
+pub use revocation::Loss;

@@ -91,6 +91,7 @@ impl FromRequestParts<App> for Directory {
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, ScimError> {
         app.restored.check(None)?;
+        app.refuse_if_stalled()?;
         let value = parts.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         let provider =
             value.and_then(auth::bearer).and_then(|token| providers::by_token(app, token));

@@ -111,15 +111,13 @@ impl SpaceConnector {
 
     /// Waits until the caller loses access, or the template disables SSH. Returns the cause.
     pub async fn access_lost(&self) -> &'static str {
-        let turned_off = async {
-            // Until then, each channel explains its refusal, and jumps to other spaces work.
-            self.has_entered.cancelled().await;
-            access::until_turned_off(&self.app.replica, self.space, Feature::Ssh).await.message()
-        };
         tokio::select! {
-            why = self.caller.access_lost(&self.app, self.space) => why,
-            why = turned_off => why,
+            biased;
+            why = self.caller.entry_lost(&self.app, self.space) => return why,
+            // Until then, each channel explains its refusal, and jumps to other spaces work.
+            () = self.has_entered.cancelled() => {}
         }
+        self.caller.access_lost(&self.app, self.space, Feature::Ssh).await.message()
     }
 
     /// Waits until the space is running, and then until this generation has ended. Returns what

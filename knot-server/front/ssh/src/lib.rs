@@ -114,9 +114,9 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
                 continue;
             }
         };
-        // A removed server no longer learns of removed keys.
+        // A removed or stalled server no longer learns of removed keys.
         if app.drain_reason().is_some() {
-            tracing::debug!(%from, "SSH connection rejected, server is draining or removed");
+            tracing::debug!(%from, "SSH connection rejected, server is draining, stalled or removed");
             continue;
         }
         // If two partitions each created a host key, the cluster may have chosen the other one.

@@ -140,6 +140,7 @@ async fn supervise(
         tokio::select! {
             reason = shared.app.drained() => match reason {
                 DrainReason::Stopping => Ending::Draining(STOPPING.to_owned()),
+                DrainReason::Stalled => Ending::Closed(reason.message().to_owned()),
                 DrainReason::Removed => Ending::Closed(REMOVED.to_owned()),
             },
             why = access_lost(&shared.app, user) => Ending::Revoked(why.to_owned()),

@@ -12,7 +12,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_facts::journal::Journals;
-use knot_server_rules::spaces::confined::lapsed;
+use knot_server_rules::spaces::programs::lapsed;
 use knot_server_state::app::ReachError;
 use serde_json::{Value, json};
 use tokio::{io::DuplexStream, net::TcpStream};

@@ -73,11 +73,9 @@ fn requests_that_arrive_before_a_stall_is_known_get_an_answer() {
         let frozen = site.hold("freeze $DATA", "thaw $DATA");
         let group = json!({"name": format!("during-{round}")});
         assert_eq!(status(cluster.request(0, Method::POST, "/groups").json(&group)), Some(503));
-        assert_eq!(status(cluster.request(0, Method::GET, "/groups")), Some(200));
-        if round == FREEZES {
-            // This read needs the disk.
-            assert_eq!(status(cluster.request(0, Method::GET, "/activity")), Some(503));
-        }
+        // This server misses revocations now, and its peers do not.
+        assert_eq!(status(cluster.request(0, Method::GET, "/groups")), Some(503));
+        assert_eq!(status(cluster.request(1, Method::GET, "/groups")), Some(200));
         frozen.repair();
         cluster.wait_until_ready(0);
     }

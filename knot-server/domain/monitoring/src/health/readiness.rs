@@ -12,6 +12,8 @@ use tokio::{sync::watch, time::sleep};
 const FAIL_AFTER: Duration = Duration::from_secs(2);
 /// How long a fault must be gone before its check passes again.
 const RECOVER_AFTER: Duration = Duration::from_secs(10);
+/// How long a stall may last before open connections end. Not all of them can continue through another server.
+const OPEN_PATIENCE: Duration = Duration::from_secs(15);
 
 /// A condition for readiness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,12 +141,36 @@ impl Readiness {
     }
 }
 
+/// How far a server has handed its users to its peers, because a stall keeps it from learning of revocations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Handover {
+    /// It has no stall, or no peer is any better.
+    #[default]
+    None,
+    /// It refuses new requests and connections.
+    New,
+    /// It also ends the open ones.
+    All,
+}
+
+impl Handover {
+    /// Returns the handover after a stall of this length. `is_last` says that no peer is healthy.
+    pub fn after(stall: Option<Duration>, is_last: bool) -> Self {
+        match stall.filter(|_| !is_last) {
+            None => Self::None,
+            Some(lasted) if lasted < OPEN_PATIENCE => Self::New,
+            Some(_) => Self::All,
+        }
+    }
+}
+
 /// The current [`Readiness`] of a server; clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     readiness: Arc<Mutex<Readiness>>,
     stall: Arc<Mutex<Option<String>>>,
     refuses_writes: watch::Sender<bool>,
+    handover: watch::Sender<Handover>,
 }
 
 impl From<Fault> for Health {
@@ -182,6 +208,21 @@ impl Health {
     /// Records whether writes fail instead of waiting for the end of a stall.
     pub fn set_refuses_writes(&self, new: bool) {
         self.refuses_writes.send_if_modified(|old| std::mem::replace(old, new) != new);
+    }
+
+    /// Returns how far the server has handed its users to its peers.
+    pub fn handover(&self) -> Handover {
+        *self.handover.borrow()
+    }
+
+    /// Records how far the server hands its users to its peers.
+    pub fn set_handover(&self, new: Handover) {
+        self.handover.send_if_modified(|old| std::mem::replace(old, new) != new);
+    }
+
+    /// Waits until the server hands over its open connections too.
+    pub async fn handed_over(&self) {
+        self.handover.subscribe().wait_for(|now| *now == Handover::All).await.ok();
     }
 
     /// Runs the work of a request. Gives up with `None` once that has taken `patience`, and the server
@@ -257,6 +298,14 @@ mod tests {
         let (change, read, long_read, ()) =
             tokio::join!(request(0, 8), request(10, 8), request(10, 600), stall);
         assert_eq!([change, read, long_read], [None, Some(()), None]);
+    }
+
+    #[test]
+    fn a_stalled_server_hands_its_users_over_unless_it_is_the_last() {
+        let stalls = [None, Some(6), Some(15)].map(|stall| stall.map(Duration::from_secs));
+        let handovers = |is_last| stalls.map(|stall| Handover::after(stall, is_last));
+        assert_eq!(handovers(false), [Handover::None, Handover::New, Handover::All]);
+        assert_eq!(handovers(true), [Handover::None; 3]);
     }
 
     #[test]

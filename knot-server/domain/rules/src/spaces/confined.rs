@@ -5,31 +5,23 @@
 //! volumes that are attached elsewhere, are not confined. After a take-over, the space joins its
 //! owner's network at its next start.
 
-pub mod lapsed;
-
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use knot_api::counted;
 use knot_core::{
-    agent::{CommandSpec, NewTerminal, Open, TerminalCreator, TerminalInfo, query::Query},
-    id::Id,
-    model::{DesiredState, Space, SpaceStatus, Template, Token},
+    model::{DesiredState, Space, Template, Token},
     replica::{Committed, Doc},
-    wire::{MAX_AGENT_FRAME, read_frame},
 };
 use knot_facts::confinement::obstacle;
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
-    app::{App, agent_stream::open_ready},
+    app::App,
     problem::{Code, Problem},
 };
-use tokio::time::timeout;
 
-use super::{change, lifetime, order};
-
-/// How long an agent may take to end the commands of a token.
-const END_TIMEOUT: Duration = Duration::from_secs(6);
+use super::{
+    change, lifetime, order,
+    programs::{Starter, end_in},
+};
 
 /// Returns an error if a confined caller may not create another space of a template.
 pub(super) fn admit(app: &App, caller: &Caller, template: &Template) -> Result<(), Problem> {
@@ -81,19 +73,9 @@ pub async fn take_over(app: &App, caller: &Caller, key: &str) -> Result<Committe
     let committed = committed.await?;
     tracing::info!(space = %space.id(), user = %caller.user, "space taken over");
     if space.confined_to.is_some() {
-        Box::pin(end_in(app, &space)).await;
+        Box::pin(end_in(app, &space, Starter::Token)).await;
     }
     Ok(committed)
-}
-
-/// Makes a new terminal one of a confined token, so that it ends with the token.
-pub fn claim_terminal(new: &mut NewTerminal) {
-    new.creator = TerminalCreator::ConfinedToken;
-}
-
-/// Makes a command one of a confined token, so that all its processes end with the token.
-pub fn claim_command(command: &mut CommandSpec) {
-    command.job.get_or_insert_default().confined = true;
 }
 
 /// Ends the commands of a deleted token. Stops each of its spaces whose agent does not confirm that.
@@ -105,7 +87,7 @@ pub(crate) async fn end_commands(
     let mut spaces = Lookup::new(app).owned_by(token.user);
     // An ordinary space may have been unreachable when its owner took it over.
     spaces.retain(|space| space.confined_to.is_none_or(|id| id == token.id()));
-    let confirmed = join_all(spaces.iter().map(|space| end_in(app, space))).await;
+    let confirmed = join_all(spaces.iter().map(|space| end_in(app, space, Starter::Token))).await;
     let mut result = Ok(());
     for (space, is_confirmed) in spaces.iter().zip(confirmed) {
         if !is_confirmed && app.replica.get(space.id()).is_some_and(|now| now.confined_to.is_some())
@@ -117,31 +99,4 @@ pub(crate) async fn end_commands(
         }
     }
     result
-}
-
-/// Ends the commands and terminals of confined tokens in a space. Returns whether none is left.
-async fn end_in(app: &App, space: &Doc<Space>) -> bool {
-    let status = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
-    if space.desired == DesiredState::Stopped && !status.is_some_and(|status| status.is_usable()) {
-        return true;
-    }
-    let ended = async {
-        end_terminals(app, space.id()).await?;
-        let query = Query::EndConfined.open();
-        let mut answer = open_ready(&*app.reach, space.id(), &query).await.ok()?.reader;
-        let remaining: Option<usize> = read_frame(&mut answer, MAX_AGENT_FRAME).await.ok()??;
-        Some(remaining? == 0)
-    };
-    matches!(timeout(END_TIMEOUT, ended).await, Ok(Some(true)))
-}
-
-/// Hangs up the terminals of confined tokens. That works also where the agent cannot find their processes.
-async fn end_terminals(app: &App, space: Id<Space>) -> Option<()> {
-    let mut list = open_ready(&*app.reach, space, &Open::Terminals).await.ok()?.reader;
-    let mut terminals: Vec<TerminalInfo> = read_frame(&mut list, MAX_AGENT_FRAME).await.ok()??;
-    terminals.retain(|one| one.creator == TerminalCreator::ConfinedToken);
-    for terminal in terminals {
-        open_ready(&*app.reach, space, &Open::End(terminal.id)).await.ok();
-    }
-    Some(())
 }

@@ -72,6 +72,7 @@ impl Caller {
                 "not signed in: use the page /sign-in, `knot login` or POST /api/v1/sign-in",
             ));
         }
+        app.refuse_if_stalled()?;
         let attempt = || match (authorization, cookie) {
             (Some(value), _) => {
                 let token = value.to_str().ok().and_then(auth::bearer);

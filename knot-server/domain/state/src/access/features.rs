@@ -66,8 +66,12 @@ pub async fn check_feature(
     if off { Err(TurnedOff(feature)) } else { Ok(()) }
 }
 
-/// Waits until the template of a space disables a feature. Whatever stays open after [`check_feature`] ends with this.
-pub async fn until_turned_off(replica: &Replica, space: Id<Space>, feature: Feature) -> TurnedOff {
+/// Waits until the template of a space disables a feature.
+pub(super) async fn until_turned_off(
+    replica: &Replica,
+    space: Id<Space>,
+    feature: Feature,
+) -> TurnedOff {
     let mut changes = watch_template(replica, space);
     loop {
         if let Some(space) = replica.get(space)

@@ -69,6 +69,7 @@ impl Receipt {
 
     /// Like [`Receipt::loss`], for a request with its caller. A receipt alone never identifies a request.
     pub(super) async fn loss_of(&self, app: &App, caller: Option<&Caller>) -> Option<&'static str> {
+        app.refuse_if_stalled().ok()?;
         for (doc, heads) in self.seen.entries() {
             app.replica.holds(doc, heads).await.ok()?.then_some(())?;
         }

@@ -10,7 +10,12 @@ use knot_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{caller::Caller, isolation::may_enter, permissions};
+use super::{
+    caller::Caller,
+    features::{Feature, TurnedOff, until_turned_off},
+    isolation::may_enter,
+    permissions,
+};
 use crate::{app::App, auth::Credential};
 
 /// How often to recheck the credential of an open connection: some expire without any change of
@@ -28,16 +33,39 @@ const KINDS: &[Kind] = &[
     User::KIND,
 ];
 
+/// Why a stream into a space must end.
+#[derive(Clone, Copy, Debug)]
+pub enum Loss {
+    /// The credential has ended, or its user may no longer enter the space. Contains the message.
+    Right(&'static str),
+    /// The template no longer allows this kind of stream.
+    Feature(TurnedOff),
+}
+
+impl Loss {
+    /// Returns the message for the user. It fits into the 123 bytes of a WebSocket's close frame.
+    pub fn message(self) -> &'static str {
+        match self {
+            Self::Right(why) => why,
+            Self::Feature(off) => off.message(),
+        }
+    }
+}
+
 impl Caller {
-    /// Waits until the credential is no longer valid, or the user may no longer enter a space.
-    pub async fn access_revoked(&self, app: &App, space: Id<Space>) {
-        self.until_revoked(app, Some(space), || self.may_still_enter(app, space)).await;
+    /// Waits until the caller may no longer use a feature of a space. Each stream into a space ends with this.
+    pub async fn access_lost(&self, app: &App, space: Id<Space>, feature: Feature) -> Loss {
+        tokio::select! {
+            biased;
+            why = self.entry_lost(app, space) => Loss::Right(why),
+            off = until_turned_off(&app.replica, space, feature) => Loss::Feature(off),
+        }
     }
 
-    /// Like [`Caller::access_revoked`], and returns the cause. It fits into the 123 bytes of a WebSocket's close frame.
-    pub async fn access_lost(&self, app: &App, space: Id<Space>) -> &'static str {
+    /// Like [`Caller::access_lost`], for a connection that uses no feature yet. Returns the message.
+    pub async fn entry_lost(&self, app: &App, space: Id<Space>) -> &'static str {
         let before = app.replica.get(space);
-        self.access_revoked(app, space).await;
+        self.until_revoked(app, Some(space), || self.may_still_enter(app, space)).await;
         if self.now(app).is_none() {
             return self.why_invalid(app);
         }

@@ -1,6 +1,8 @@
 //! Draining: why a server ends the connections into spaces that run through it, and accepts no new
 //! ones.
 
+use knot_server_monitoring::health::Handover;
+
 use super::App;
 use crate::problem::{Code, Problem};
 
@@ -12,6 +14,8 @@ pub enum DrainReason {
     Stopping,
     /// The server was removed from its cluster, so it no longer learns when users lose access.
     Removed,
+    /// The server waits for its database or its disk, so it does not learn of that either. A peer is healthy.
+    Stalled,
 }
 
 impl DrainReason {
@@ -22,6 +26,9 @@ impl DrainReason {
             Self::Removed => {
                 "this server was removed from its cluster: connect through another server"
             }
+            Self::Stalled => {
+                "this server waits for its database or its disk: connect through another server"
+            }
         }
     }
 
@@ -29,6 +36,7 @@ impl DrainReason {
         match self {
             Self::Stopping => Code::Draining,
             Self::Removed => Code::ServerRemoved,
+            Self::Stalled => Code::NotWritable,
         }
     }
 }
@@ -39,6 +47,7 @@ impl App {
         match (self.drain.is_cancelled(), *self.removed.borrow()) {
             (_, true) => Some(DrainReason::Removed),
             (true, _) => Some(DrainReason::Stopping),
+            (false, false) if self.health.handover() > Handover::None => Some(DrainReason::Stalled),
             (false, false) => None,
         }
     }
@@ -47,9 +56,31 @@ impl App {
     pub async fn drained(&self) -> DrainReason {
         let mut removed = self.removed.clone();
         tokio::select! {
-            () = self.drain.cancelled() => DrainReason::Stopping,
+            reason = self.unavailable() => reason,
             // If the sender is dropped, the process is about to end anyway.
             Ok(_) = removed.wait_for(|removed| *removed) => DrainReason::Removed,
+        }
+    }
+
+    /// Like [`App::drained`], for streams of what a removed server still shows.
+    pub async fn unavailable(&self) -> DrainReason {
+        tokio::select! {
+            () = self.drain.cancelled() => DrainReason::Stopping,
+            () = self.health.handed_over() => DrainReason::Stalled,
+        }
+    }
+
+    /// Returns whether [`App::unavailable`] would return at once.
+    pub fn is_unavailable(&self) -> bool {
+        self.drain.is_cancelled() || self.health.handover() == Handover::All
+    }
+
+    /// Rejects any credential while a stall hides revocations from this server, and a peer is healthy.
+    pub fn refuse_if_stalled(&self) -> Result<(), Problem> {
+        let reason = DrainReason::Stalled;
+        match self.health.handover() {
+            Handover::None => Ok(()),
+            Handover::New | Handover::All => Err(Problem::new(reason.code(), reason.message())),
         }
     }
 

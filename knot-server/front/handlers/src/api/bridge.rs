@@ -22,12 +22,11 @@ use knot_core::{
     agent::Refusal,
     id::Id,
     model::Space,
-    replica::Replica,
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_server_http::ports::resolve::until_closed;
 use knot_server_state::{
-    access::{Caller, Feature, until_turned_off},
+    access::{Caller, Feature},
     app::{AgentReader, AgentWriter, App, ReachError, agent_stream},
     problem::{Code, Problem},
 };
@@ -74,12 +73,18 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    /// Waits until the template of a space no longer allows this, and returns the cause.
-    pub(super) async fn disallowed(self, replica: &Replica, space: Id<Space>) -> &'static str {
-        match self {
-            Self::Feature(feature) => until_turned_off(replica, space, feature).await.message(),
-            Self::Tcp(port) => until_closed(replica, space, port, false).await,
-            Self::Udp(port) => until_closed(replica, space, port, true).await,
+    /// Waits until a caller may no longer use a space for this, and returns the cause.
+    pub(super) async fn lost(self, app: &App, caller: &Caller, space: Id<Space>) -> &'static str {
+        let lost = |feature| caller.access_lost(app, space, feature);
+        let (port, udp) = match self {
+            Self::Feature(feature) => return lost(feature).await.message(),
+            Self::Tcp(port) => (port, false),
+            Self::Udp(port) => (port, true),
+        };
+        tokio::select! {
+            biased;
+            loss = lost(Feature::Ports) => loss.message(),
+            why = until_closed(&app.replica, space, port, udp) => why,
         }
     }
 }
@@ -129,8 +134,7 @@ impl Bridge {
         let end = tokio::select! {
             end = copied => end,
             reason = self.app.drained() => End::Failed(reason.message()),
-            why = self.caller.access_lost(&self.app, self.space) => End::Failed(why),
-            why = self.purpose.disallowed(&self.app.replica, self.space) => End::Failed(why),
+            why = self.purpose.lost(&self.app, &self.caller, self.space) => End::Failed(why),
         };
         let (code, reason) = match end {
             End::Client => return,

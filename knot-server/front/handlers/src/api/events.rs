@@ -128,11 +128,11 @@ impl Follower {
 
     /// Returns the next event, or `None` if the stream must end.
     async fn next(&mut self) -> Option<Event> {
-        let drain = self.app.drain.clone();
+        let app = self.app.clone();
         let mut ticks = tokio::time::interval(KEEP_ALIVE);
         ticks.tick().await;
         loop {
-            if drain.is_cancelled() {
+            if app.is_unavailable() {
                 return None;
             }
             // The credential may have been revoked, and the user's rights may have changed.
@@ -141,7 +141,7 @@ impl Follower {
                 return Some(event);
             }
             tokio::select! {
-                () = drain.cancelled() => return None,
+                _ = app.unavailable() => return None,
                 _ = ticks.tick() => continue,
                 _ = self.watch.next() => {}
                 changed = self.reachability.changed() => changed.ok()?,
@@ -149,7 +149,7 @@ impl Follower {
             }
             let interval = MIN_INTERVAL.min(self.began.elapsed() / AGE_DIVISOR);
             tokio::select! {
-                () = drain.cancelled() => return None,
+                _ = app.unavailable() => return None,
                 () = tokio::time::sleep_until(self.checked_at + interval) => {}
             }
             // The feed knows what has changed.

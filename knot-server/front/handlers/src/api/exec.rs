@@ -173,9 +173,7 @@ impl Bridge {
         };
         let feature = feature_of(&run);
         let newline = if run.terminal.is_some() { "\r\n" } else { "\n" };
-        if self.caller.is_confined() {
-            knot_server_rules::spaces::confined::claim_command(&mut run);
-        }
+        knot_server_rules::spaces::programs::claim_command(&self.caller, &self.space, &mut run);
         let recorder = match &service {
             None => Recorder::command(&self.app, &self.caller, &self.space, &run),
             Some(name) => {
@@ -192,10 +190,8 @@ impl Bridge {
             let revoked = async {
                 tokio::select! {
                     reason = self.app.drained() => End::Failed(reason.message().to_owned()),
-                    why = self.caller.access_lost(&self.app, self.space.id()) =>
-                        End::Failed(why.to_owned()),
-                    off = access::until_turned_off(&self.app.replica, self.space.id(), feature) =>
-                        End::Failed(off.to_string()),
+                    loss = self.caller.access_lost(&self.app, self.space.id(), feature) =>
+                        End::Failed(loss.message().to_owned()),
                     () = client_idle(&activity) => End::Client,
                 }
             };

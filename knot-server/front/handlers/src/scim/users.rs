@@ -10,7 +10,7 @@ use knot_core::{
 use knot_server_rules::accounts::{
     provider_accounts::{self, Provided as _, external_key, free_name, with_text},
     provider_links,
-    users::{SCIM_MARK, scim_marks},
+    users::{SCIM_MARK, lift, scim_marks},
 };
 use knot_server_state::auth::mark;
 use serde_json::{Value, json};
@@ -155,7 +155,7 @@ impl Wanted {
             let reason = format!("inactive at {provider}");
             edit.put(User::disabled, &format!("{SCIM_MARK}{}", mark()), reason);
         }
-        knot_server_rules::accounts::users::lift(edit, old);
+        lift(edit, old);
     }
 }
 

@@ -69,6 +69,10 @@ impl Ports {
                 let detail = "This server is stopping. Another one responds in a moment.";
                 return Err(ErrorReply::new(Code::Draining, "One moment", detail).with_retry());
             }
+            Some(DrainReason::Stalled) => {
+                let detail = "This server waits for its database or its disk. Use another server.";
+                return Err(ErrorReply::new(Code::NotWritable, "One moment", detail).with_retry());
+            }
             Some(DrainReason::Removed) => {
                 let detail = "This server was removed from its cluster. Use another server.";
                 return Err(ErrorReply::new(

@@ -66,7 +66,7 @@ pub(crate) fn may_open(app: &App, caller: Option<&Caller>, space: &Space, port: 
         PortAccess::SignedIn => user.is_some(),
         PortAccess::Public => true,
     };
-    (is_granted && grants_hold(&app.replica, space))
+    (is_granted && grants_hold(&app.replica, space) && !is_suspended(&app.replica, space))
         || caller.is_some_and(|caller| may_enter(app, caller, space))
 }
 

@@ -11,6 +11,7 @@ use knot_core::{
     model,
     net::AgentStream,
     replica::Changed,
+    schema::Entity as _,
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_facts::secrets;
@@ -44,7 +45,7 @@ pub async fn serve(app: App, mut calls: mpsc::Receiver<AgentStream>) {
             let app = task_app;
             tokio::select! {
                 () = connect(&app, &rate, call) => {}
-                () = app.drain.cancelled() => {}
+                _ = app.unavailable() => {}
             }
         }));
     }
@@ -95,8 +96,8 @@ fn obstacle(app: &App, call: &AgentStream) -> Option<String> {
             "no credential: this space now runs on another server; continue there".to_owned(),
         );
     }
-    // A restored database lacks the latest revocations.
-    app.restored.check(None).err().map(|problem| problem.detail)
+    // A restored or stalled database lacks the latest revocations.
+    app.restored.check(None).and(app.refuse_if_stalled()).err().map(|problem| problem.detail)
 }
 
 type Connection = (AgentReader, AgentWriter, model::Forward);
@@ -104,7 +105,11 @@ type Connection = (AgentReader, AgentWriter, model::Forward);
 /// Checks where a space's port is forwarded to, and connects to it.
 async fn open(app: &App, call: &AgentStream, port: u16) -> Result<Connection, (Refusal, String)> {
     let no = |why: &str| (Refusal::NotFound, why.to_owned());
+    app.refuse_if_stalled().map_err(|problem| (Refusal::Failed, problem.detail))?;
     let space = app.replica.get(call.space).ok_or_else(|| no("this space was deleted"))?;
+    if knot_rights::is_suspended(&app.replica, &space) {
+        return Err((Refusal::Failed, "this space's owner is disabled".to_owned()));
+    }
     let to = space.forwards.get(&port.to_string()).copied();
     let to = to.ok_or_else(|| no("this port is not forwarded"))?;
     let other = app.replica.get(to.space).ok_or_else(|| no("the other space was deleted"))?;
@@ -165,12 +170,14 @@ async fn forward_removed(
     to: model::Forward,
 ) {
     let mut changes = app.replica.watch_where(move |changed| {
-        matches!(changed, Changed::Document(doc) if [from.uuid(), to.space.uuid()].contains(&doc.uuid))
+        matches!(changed, Changed::Document(doc) if doc.kind == model::User::KIND || [from.uuid(), to.space.uuid()].contains(&doc.uuid))
     });
     loop {
         let (space, other) = (app.replica.get(from), app.replica.get(to.space));
         let still_forwarded = space.zip(other).is_some_and(|(space, other)| {
-            space.forwards.get(&port.to_string()) == Some(&to) && may_forward(app, &space, &other)
+            space.forwards.get(&port.to_string()) == Some(&to)
+                && may_forward(app, &space, &other)
+                && !knot_rights::is_suspended(&app.replica, &space)
         });
         if !still_forwarded {
             return;

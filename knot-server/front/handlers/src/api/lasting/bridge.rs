@@ -1,7 +1,8 @@
 //! Passes the frames of one link between a WebSocket and an agent.
 //!
 //! If the server drains or loses its route, it only closes the link, and the client resumes elsewhere. If the caller
-//! loses access, or the template no longer allows the stream, it ends the stream at both ends.
+//! loses access, or the template no longer allows the stream, it ends the stream at both ends. So it does if the client
+//! asks for that.
 
 use std::{io, net::IpAddr};
 
@@ -39,6 +40,7 @@ use crate::api::{
 };
 
 const NOT_ALLOWED: &str = "this connection may not open that: upgrade the knot command";
+const GIVEN_UP: &str = "the knot command has ended before its connection";
 
 type Sink = SplitSink<WebSocket, ws::Message>;
 type Stream = SplitStream<WebSocket>;
@@ -80,8 +82,7 @@ impl Bridge {
         let mut unwritten = Bytes::new();
         let revoked = tokio::select! {
             biased;
-            why = self.caller.access_lost(&self.app, self.space.id()) => Some(why),
-            why = self.purpose().disallowed(&self.app.replica, self.space.id()) => Some(why),
+            why = self.purpose().lost(&self.app, &self.caller, self.space.id()) => Some(why),
             _ = self.app.drained() => None,
             () = lost.cancelled() => None,
             refusal = self.forth(&mut from_client, &mut writer, &mut unwritten, recorder) => refusal,
@@ -116,7 +117,7 @@ impl Bridge {
         matches!(self.right, Right::Command | Right::Terminal)
     }
 
-    /// Copies frames to the agent, until the client is gone or sends one that it may not. Returns why it may not.
+    /// Copies frames to the agent, until the client is gone or one of them ends the stream. Returns why it does.
     async fn forth(
         &self,
         from_client: &mut Stream,
@@ -134,8 +135,10 @@ impl Bridge {
         let mut is_writable = true;
         loop {
             let read = timeout(IDLE_TIMEOUT, wire::read_raw(&mut bytes, MAX_AGENT_FRAME));
-            let Some(checked) = self.check(&read.await.ok()?.ok()??, recorder) else {
-                return Some(NOT_ALLOWED);
+            let received = read.await.ok()?.ok()??;
+            let Some(checked) = self.check(&received, recorder) else {
+                let is_given_up = matches!(Message::from_frame(&received), Ok(Message::Revoked(_)));
+                return Some(if is_given_up { GIVEN_UP } else { NOT_ALLOWED });
             };
             *unwritten = checked;
             // The last frames of an agent that no longer reads may still be on their way.
@@ -147,7 +150,7 @@ impl Bridge {
     fn check(&self, received: &Bytes, recorder: Option<&Recorder>) -> Option<Bytes> {
         match (Message::from_frame(received).ok()?, recorder) {
             (Message::Open(open), _) => {
-                let open = self.right.admit(&self.caller, self.from, *open)?;
+                let open = self.right.admit(&self.caller, &self.space, self.from, *open)?;
                 if let (Open::Exec(run), Some(recorder)) = (&open, recorder) {
                     recorder.begin(run);
                 }

@@ -99,16 +99,18 @@ fn stream_log(
     (reply, reader): (HomeReply, AgentReader),
 ) -> Result<Response, Problem> {
     let HomeReply::Text(generation) = reply else { return Err(Problem::internal()) };
-    let drain = app.drain.clone();
+    let server = app.clone();
     let revoked = async move {
         tokio::select! {
-            () = app.drain.cancelled() => {}
+            _ = app.unavailable() => {}
             () = caller.sight_revoked(&app, space) => {}
         }
     };
     // Without an error, clients would take the log for complete, and not ask another server.
     let cut = async move {
-        stream::iter(drain.is_cancelled().then(|| Err(io::Error::other("the server stops"))))
+        stream::iter(
+            server.is_unavailable().then(|| Err(io::Error::other("the server stops or stalls"))),
+        )
     };
     let text = ReaderStream::new(reader).take_until(revoked).chain(stream::once(cut).flatten());
     let headers = [

@@ -25,7 +25,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_server_monitoring::metrics::METRICS;
-use knot_server_rules::{review::Recorder, spaces::confined};
+use knot_server_rules::{review::Recorder, spaces::programs};
 use knot_server_state::{
     access::{self, Caller, Feature},
     app::{
@@ -108,7 +108,9 @@ fn closed(reason: Reason, detail: impl Into<String>) -> End {
 fn draining(reason: DrainReason, failover: bool) -> End {
     let code = match reason {
         DrainReason::Removed if !failover => Reason::Refused,
-        DrainReason::Stopping | DrainReason::Removed => Reason::ServerDraining,
+        DrainReason::Stopping | DrainReason::Removed | DrainReason::Stalled => {
+            Reason::ServerDraining
+        }
     };
     closed(code, reason.message())
 }
@@ -146,8 +148,8 @@ impl Bridge {
         let (mut sink, mut stream) = socket.split();
         let end = match attach {
             Ok(mut attach) => {
-                if let Some(new) = attach.create.as_mut().filter(|_| self.caller.is_confined()) {
-                    confined::claim_terminal(new);
+                if let Some(new) = attach.create.as_mut() {
+                    programs::claim_terminal(&self.caller, &self.space, new);
                 }
                 let client = Client {
                     activity: ClientActivity::default(),
@@ -169,10 +171,10 @@ impl Bridge {
                     end = self.stay_attached(position, &mut sink, &client) => end,
                     end = client.receive(&mut stream) => end,
                     reason = self.drained_in_turn() => draining(reason, self.failover),
-                    why = self.caller.access_lost(&self.app, self.space.id()) =>
-                        closed(Reason::AccessLost, why),
-                    off = access::until_turned_off(&self.app.replica, self.space.id(), Feature::Terminal) =>
-                        closed(Reason::FeatureDisabled, off.message()),
+                    loss = self.caller.access_lost(&self.app, self.space.id(), Feature::Terminal) => match loss {
+                        access::Loss::Right(why) => closed(Reason::AccessLost, why),
+                        access::Loss::Feature(off) => closed(Reason::FeatureDisabled, off.message()),
+                    },
                     () = client_idle(&client.activity) => End::Client,
                 }
             }

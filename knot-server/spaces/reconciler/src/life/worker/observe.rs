@@ -21,8 +21,7 @@ use super::{
     decide::{Observation, Request},
     platform,
 };
-use crate::plan::policy::Owner;
-use crate::{context::given_secrets, files::volumes, setup::basis};
+use crate::{context::given_secrets, files::volumes, plan::policy::Owner, setup::basis};
 
 impl Worker {
     /// Collects everything that the next decision depends on.

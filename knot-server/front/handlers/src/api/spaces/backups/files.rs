@@ -15,7 +15,7 @@ use knot_server_http::http::{
 };
 use knot_server_rules::spaces::backups::{find_readable, is_directory, open, problem};
 use knot_server_state::{
-    access::{Caller, Feature, until_turned_off},
+    access::{Caller, Feature},
     app::App,
     problem::{Code, Problem},
 };
@@ -79,9 +79,8 @@ async fn download(
     ];
     let revoked = async move {
         tokio::select! {
-            () = app.drain.cancelled() => {}
-            () = caller.access_revoked(&app, space.id()) => {}
-            _ = until_turned_off(&app.replica, space.id(), Feature::Exec) => {}
+            _ = app.unavailable() => {}
+            _ = caller.access_lost(&app, space.id(), Feature::Exec) => {}
         }
         drop(slot);
     };

@@ -66,7 +66,7 @@ pub(crate) struct Observation<S = Doc<Space>, T = Doc<Template>> {
     pub(crate) template: Option<T>,
     /// The time zone of the space's owner, if this server is the home.
     pub(crate) zone: String,
-    /// Whether this server is the home, and the space's owner was deleted.
+    /// The state of the space's owner, if this server is the home.
     pub(crate) owner: crate::plan::policy::Owner,
     /// Names of the dependencies that do not run, if this server is the home.
     pub(crate) waits_for: Vec<String>,
