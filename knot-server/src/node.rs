@@ -9,6 +9,7 @@ mod drain;
 mod drill;
 mod exporter;
 mod http;
+mod joins;
 mod keeper;
 mod keeper_control;
 mod keeper_drills;
@@ -192,8 +193,11 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
             .or_else(|error| data::open_mirror(config, &identity, error))
     })?;
     let socket = net::bind(config.quic_listen)?;
-    let network = net::Service::start(Arc::clone(&identity), replica.clone(), socket)?;
-    let node = Node::new(config, identity, &database, replica, network.net(), health)?;
+    let activity = open_activity(config, &identity)?;
+    let gate = Arc::new(joins::Joins { replica: replica.clone(), activity: activity.clone() });
+    let network =
+        net::Service::start_with_gate(Arc::clone(&identity), replica.clone(), socket, gate)?;
+    let node = Node::new(config, identity, &database, replica, network.net(), health, activity);
     node.activity.recover(&node.replica).await?;
     let _removal = AbortOnDropHandle::new(removal_marker::watch(&config.data, &node.net));
     let _monitor = monitor::start(node.clone()).await;
@@ -213,6 +217,10 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
     end
 }
 
+fn open_activity(config: &Config, identity: &Identity) -> Result<activity::Log, activity::Error> {
+    activity::Log::open(&config.data.join(activity::DATABASE), identity.server, &config.name)
+}
+
 impl Node {
     fn new(
         config: &Config,
@@ -221,12 +229,11 @@ impl Node {
         replica: Replica,
         net: Net,
         health: Health,
-    ) -> Result<Self, Error> {
-        let (freshness, log) =
-            (DataFreshness::new(&config.data), config.data.join(activity::DATABASE));
-        let activity = activity::Log::open(&log, identity.server, &config.name)?;
+        activity: activity::Log,
+    ) -> Self {
+        let freshness = DataFreshness::new(&config.data);
         knot_facts::servers::follow_peers(&replica, net.links().watch());
-        Ok(Self {
+        Self {
             config: Arc::new(config.clone()),
             store: database.state.clone(),
             store_calls: database.calls.clone(),
@@ -240,7 +247,7 @@ impl Node {
             freshness,
             health,
             probes: Probes::default(),
-        })
+        }
     }
 
     /// Does the work of one run.

@@ -25,10 +25,12 @@ pub struct Writes(BTreeMap<DocId, Vec<ChangeHash>>);
 impl Writes {
     /// Runs `work`, and returns its output with all edits and deletions that it has committed.
     ///
-    /// Records are left out, and so are the writes of tasks that `work` spawns.
+    /// Records are left out, and so are the writes of tasks that `work` spawns. An enclosing call gets the writes too.
     pub async fn of<F: Future>(work: F) -> (F::Output, Self) {
         let collected = async { (work.await, CURRENT.with(RefCell::take)) };
-        CURRENT.scope(RefCell::default(), collected).await
+        let (output, writes) = CURRENT.scope(RefCell::default(), collected).await;
+        writes.0.iter().for_each(|(doc, heads)| Self::add_to_current(*doc, heads));
+        (output, writes)
     }
 
     /// Adds the heads of a document, in place of earlier ones.

@@ -166,7 +166,7 @@ pub(crate) enum Command {
     /// Serve an SSH connection that outlives servers and networks; for OpenSSH's ProxyCommand
     #[command(hide = true)]
     SshProxy(ssh_proxy::Proxy),
-    /// List the servers of the cluster, and set how many of them a write waits for
+    /// List the servers of the cluster and their invitations, and set how many of them a write waits for
     #[command(subcommand, visible_alias = "servers")]
     Server(Server),
     #[command(flatten)]
@@ -191,6 +191,13 @@ pub(crate) enum Server {
     /// List servers
     #[command(visible_alias = "list")]
     Ls,
+    /// List the invitations of servers that have not joined
+    Invitations,
+    /// Revoke an invitation, so that its token admits no server
+    Revoke {
+        /// Name or id of the invitation
+        invitation: String,
+    },
     /// Show or set how many servers hold a write before it is confirmed
     WritePolicy {
         /// New number of servers, for all users

@@ -18,13 +18,14 @@ use crate::{context::Context, failure::Failure};
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The servers' name for each kind of resource, the route that lists it, and the field with the items.
-const LISTS: [(&str, Entry<0>, &str); 11] = [
+const LISTS: [(&str, Entry<0>, &str); 12] = [
     ("space", routes::LIST_SPACES, "spaces"),
     ("template", routes::LIST_TEMPLATES, "templates"),
     ("volume", routes::LIST_VOLUMES, "volumes"),
     ("secret", routes::LIST_SECRETS, "secrets"),
     ("variable", routes::LIST_VARIABLES, "variables"),
     ("server", routes::LIST_SERVERS, "servers"),
+    ("invitation", routes::LIST_SERVER_INVITATIONS, "invitations"),
     ("user", routes::LIST_USERS, "users"),
     ("group", routes::LIST_GROUPS, "groups"),
     ("role", routes::LIST_ROLES, "roles"),

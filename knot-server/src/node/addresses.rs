@@ -9,10 +9,11 @@ use knot_core::{
     model::{Server, ServerStatus},
     net::{families::has_route, resolve},
 };
-use knot_server_monitoring::health::AddressState;
+use knot_server_monitoring::{activity::notes::object, health::AddressState};
 use knot_server_operations::{
     config::addresses::{AddressFlaw, Extent, dialable},
     control::{Connected, EXCHANGE_TIMEOUT},
+    unix_user::UnixUser,
 };
 use knot_server_state::app::cluster::server_id;
 use tokio::time::{sleep, timeout};
@@ -113,22 +114,22 @@ impl Node {
     }
 
     /// Links to the members at these addresses, and takes their documents.
-    pub(super) async fn connect(&self, addresses: Vec<String>) -> Vec<Connected> {
+    pub(super) async fn connect(&self, by: UnixUser, addresses: Vec<String>) -> Vec<Connected> {
         let connect = |address: String| async move {
-            let member = timeout(EXCHANGE_TIMEOUT, self.connect_to(&address)).await;
+            let member = timeout(EXCHANGE_TIMEOUT, self.connect_to(by, &address)).await;
             let member = member.unwrap_or_else(|_| Err("it took too long: try again".to_owned()));
             Connected::new(address, member)
         };
         join_all(addresses.into_iter().map(connect)).await
     }
 
-    async fn connect_to(&self, address: &str) -> Result<String, String> {
+    async fn connect_to(&self, by: UnixUser, address: &str) -> Result<String, String> {
         let member = self.net.connect(address).await.map_err(|error| error.to_string())?;
         // The documents arrive later if this takes too long.
         self.net.catch_up(member, CATCH_UP_TIMEOUT).await.ok();
         let known = self.replica.get(server_id(member));
         let name = known.map_or_else(|| member.to_string(), |server| server.name.clone());
-        self.record("connect-server", &name).await;
+        self.record(by, "connect-server", vec![object("server", member.to_string(), &name)]).await;
         Ok(name)
     }
 }

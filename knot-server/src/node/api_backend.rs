@@ -362,7 +362,7 @@ impl ClusterControl for Cluster {
         &self,
         name: String,
         by: Author,
-    ) -> BoxFuture<'_, Result<String, JoinTokenError>> {
+    ) -> BoxFuture<'_, Result<(Id<knot_core::model::Server>, String), JoinTokenError>> {
         Box::pin(async move { self.node.join_token(&name, by).await.map_err(JoinTokenError) })
     }
 }

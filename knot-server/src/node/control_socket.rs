@@ -9,6 +9,7 @@ use knot_server_operations::{
         ConnectRequest, EXCHANGE_TIMEOUT, Reply, Request, SOCKET_NAME, SetUpQuestion,
         inventory::Question, keepers::KeeperRequest, read_line, trials::TrialRequest,
     },
+    unix_user::UnixUser,
 };
 use serde::Serialize;
 use tokio::{
@@ -79,6 +80,7 @@ async fn answer(
     stop: &CancellationToken,
     short_requests: &Mutex<()>,
 ) -> io::Result<()> {
+    let by = UnixUser::of_peer(&stream)?;
     let Some(read) = stop
         .run_until_cancelled(timeout(EXCHANGE_TIMEOUT, read_line(&mut stream, MAX_REQUEST_LEN)))
         .await
@@ -87,7 +89,7 @@ async fn answer(
     };
     let line = read??;
     if let Ok(ConnectRequest { connect }) = serde_json::from_str(&line) {
-        let Some(connected) = stop.run_until_cancelled(node.connect(connect)).await else {
+        let Some(connected) = stop.run_until_cancelled(node.connect(by, connect)).await else {
             return Ok(());
         };
         return send(stream, &connected).await;
@@ -102,7 +104,7 @@ async fn answer(
         return send(stream, &question.answer(&node.replica).await?).await;
     }
     if let Ok(request) = serde_json::from_str::<KeeperRequest>(&line) {
-        let reply = timeout(EXCHANGE_TIMEOUT, node.control_keepers(request)).await;
+        let reply = timeout(EXCHANGE_TIMEOUT, node.control_keepers(by, request)).await;
         let late = |_| Err("the server's database is busy: run the command again".to_owned());
         return send(stream, &reply.unwrap_or_else(late)).await;
     }
@@ -119,17 +121,17 @@ async fn answer(
     let reply_timeout = request.reply_timeout();
     let reply = async {
         if request.is_long() {
-            let reply = stop.run_until_cancelled(node.control(request)).await;
+            let reply = stop.run_until_cancelled(node.control(by, request)).await;
             return reply.unwrap_or_else(|| {
                 Err("the server is stopping: run the command again to continue".to_owned())
             });
         }
         // `doctor` must not wait behind a write that waits for the disk.
         if matches!(request, Request::Status | Request::Overview) {
-            return node.control(request).await;
+            return node.control(by, request).await;
         }
         let _guard = short_requests.lock().await;
-        node.control(request).await
+        node.control(by, request).await
     };
     let reply = timeout(reply_timeout, reply).await.unwrap_or_else(|_| {
         let seconds = reply_timeout.as_secs();

@@ -107,9 +107,10 @@ async fn rehearse(
     let identity = Arc::new(identity);
     let net =
         net::Service::isolated(Arc::clone(&identity), replica.clone()).map_err(Error::step)?;
+    let log = super::open_activity(&scratch.config, &identity).map_err(Error::step)?;
     let node =
-        Node::new(&scratch.config, identity, &database, replica, net.net(), Health::default());
-    serve_one_user(&node.map_err(Error::step)?).await?;
+        Node::new(&scratch.config, identity, &database, replica, net.net(), Health::default(), log);
+    serve_one_user(&node).await?;
     let rto = began.elapsed();
     database.stop().await;
 

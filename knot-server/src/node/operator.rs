@@ -3,27 +3,30 @@
 
 use std::time::Duration;
 
-use knot_api::ActivityEntry;
+use knot_api::ActivityObject;
 use knot_core::{
+    clock::Timestamp,
     id::{Author, DocId, Id, ServerId},
     model::{self, DataKey, Server, Token, User},
     net::{RotationError, identity::Identity, join},
     replica::{Doc, Replica},
     secrets::{Removal, remove_server},
 };
-use knot_facts::{backups::set_draining, disk::blocking};
+use knot_facts::{backups::set_draining, disk::blocking, migrations::archives::OldArchives};
 use knot_server_monitoring::{
     activity::notes::object,
     health::{SetUp, Step},
 };
 use knot_server_operations::{
     config::{Config, DEFAULT_DATA_DIR, join_line::Newcomer},
-    control::{self, AdminAccess, Reply, Request, Status},
+    control::{self, AdminAccess, Reply, Request, Status, actions},
     data, systemd,
+    unix_user::{UnixUser, or_server, record_on_stopped},
 };
-use knot_server_rules::accounts;
+use knot_server_rules::{accounts, cluster::invitations};
 use knot_server_ssh::{self as ssh, host_key};
 use knot_server_state::{
+    access::lookup::is_invitation,
     app::left_on_drained,
     auth::{self, NewToken},
     names::users,
@@ -42,27 +45,21 @@ const DEV_TOKEN: &str = "knot-server dev";
 impl Node {
     /// Handles a request from the control socket, and records it in the activity log. The error is a
     /// message for users.
-    pub(super) async fn control(&self, request: Request) -> Result<Reply, String> {
+    pub(super) async fn control(&self, by: UnixUser, request: Request) -> Result<Reply, String> {
         if let Request::Drain { .. } = request {
             // Recorded first, while peers can still copy the entry.
-            self.record("drain-server", "").await;
+            self.record(by, "drain-server", Vec::new()).await;
         }
-        let action = request.action().map(|(action, name)| (action, name.to_owned()));
-        let reply = self.answer(request).await;
-        if let Some((action, name)) = action.filter(|_| reply.is_ok()) {
-            self.record(action, &name).await;
+        let reply = self.answer(request.clone()).await?;
+        if let Some((action, objects)) = request.action(&reply, &self.replica) {
+            self.record(by, action, objects).await;
         }
-        reply
+        Ok(reply)
     }
 
-    pub(super) async fn record(&self, action: &str, name: &str) {
-        let entry = ActivityEntry {
-            action: action.to_owned(),
-            credential: "operator".to_owned(),
-            objects: Vec::from_iter((!name.is_empty()).then(|| object("", String::new(), name))),
-            ..ActivityEntry::default()
-        };
-        self.activity.record(entry).await;
+    pub(super) async fn record(&self, by: UnixUser, action: &str, objects: Vec<ActivityObject>) {
+        let server = object("server", self.identity.server.to_string(), &self.config.name);
+        self.activity.record(by.entry(action, or_server(objects, server)).await).await;
     }
 
     async fn answer(&self, request: Request) -> Result<Reply, String> {
@@ -74,6 +71,11 @@ impl Node {
                 .confirm()
                 .map(|()| Reply::DataTrusted)
                 .map_err(|error| error.to_string()),
+            Request::DeleteOldArchives => {
+                OldArchives::give_up(&self.config.data).map(|()| Reply::OldArchivesGivenUp).map_err(
+                    |error| format!("cannot write to the data directory: {error}; check its disk"),
+                )
+            }
             _ if self.replica.is_mirror() => {
                 Err("the server's database is unavailable: see `knot-server doctor`".to_owned())
             }
@@ -86,7 +88,16 @@ impl Node {
                 set_draining(&self.replica, false).await.map_err(|error| error.to_string())?;
                 Ok(Reply::DrainCancelled)
             }
-            Request::JoinToken => self.join_token("", self.author()).await.map(Reply::JoinToken),
+            Request::JoinToken => self.invite("").await,
+            Request::JoinTokenFor(host) => self.invite(&host.to_string()).await,
+            Request::Invitations => {
+                let all = invitations::list(&self.replica, Timestamp::now()).await;
+                all.map(Reply::Invitations).map_err(|problem| problem.detail)
+            }
+            Request::Revoke(key) => {
+                let id = invitations::revoke(self.keys.sessions(), &key, self.author()).await;
+                id.map(|id| Reply::Revoked(ServerId(id.uuid()))).map_err(|problem| problem.detail)
+            }
             Request::Remove { server, compromised, abandon } => {
                 self.remove(&server, compromised, abandon || compromised).await
             }
@@ -132,11 +143,19 @@ impl Node {
         }
     }
 
-    pub(super) async fn join_token(&self, name: &str, by: Author) -> Result<String, String> {
+    async fn invite(&self, name: &str) -> Result<Reply, String> {
+        Ok(Reply::JoinToken(self.join_token(name, self.author()).await?.1))
+    }
+
+    pub(super) async fn join_token(
+        &self,
+        name: &str,
+        by: Author,
+    ) -> Result<(Id<Server>, String), String> {
         let token = join::invite(&self.replica, &self.identity, name.to_owned(), by).await;
         let token = token.map_err(|error| error.to_string())?;
         self.net.accept_invitation(&token);
-        Ok(token.to_string())
+        Ok((token.server(), token.to_string()))
     }
 
     /// Returns the line that adds a server. The new machine is expected to be installed like this one.
@@ -159,7 +178,11 @@ impl Node {
     }
 
     async fn remove(&self, name: &str, compromised: bool, abandon: bool) -> Result<Reply, String> {
-        let servers = self.replica.list::<Server>();
+        let mut servers = self.replica.list::<Server>();
+        // The name of a member never means an invitation.
+        let is_member = servers.iter().any(|server| server.name == name && !is_invitation(server));
+        let invitation = invitations::find(&self.replica, name).ok().filter(|_| !is_member);
+        servers.retain(|server| !is_invitation(server) || Some(server.id()) == invitation);
         let mut named =
             servers.iter().filter(|server| server.name == name || server.id().to_string() == name);
         let (Some(server), None) = (named.next(), named.next()) else {
@@ -282,9 +305,12 @@ pub async fn rotate_key(config: &Config) -> Result<String, String> {
         Ok(_) => {
             Err("the server sent an unexpected reply: is it running another version?".to_owned())
         }
-        Err(control::Error::NotRunning(_)) => Identity::rotate_key(&config.data)
-            .map(|key| key.to_string())
-            .map_err(|error| data::members::advise(&error)),
+        Err(control::Error::NotRunning(_)) => {
+            let key = Identity::rotate_key(&config.data)
+                .map_err(|error| data::members::advise(&error))?;
+            record_on_stopped(config, "rotate-server-key", Vec::new()).await;
+            Ok(key.to_string())
+        }
         Err(error) => Err(error.to_string()),
     }
 }
@@ -313,8 +339,11 @@ pub async fn reset_admin(config: &Config, name: &str) -> Result<AdminAccess, Str
     let identity = data::load_identity(&config.data)?;
     let (service, replica) = data::open(config, &identity).map_err(|error| error.to_string())?;
     let done = admin(&replica, name).await;
+    let user = actions::user(&replica, name);
     service.stop().await;
-    done.map(|(_, password)| AdminAccess { password, link: None })
+    let (_, password) = done?;
+    record_on_stopped(config, "repair-admin", user).await;
+    Ok(AdminAccess { password, link: None })
 }
 
 /// Returns a random password of 24 letters and digits (142 bits).

@@ -308,7 +308,8 @@ async fn join_with(
     knot_core::file::replace(&marker, &[]).map_err(failed)?;
     let (service, replica) = data::create(config, &identity).map_err(InitError::from)?;
     replica.set_rebuilding(true);
-    let net_service = net::Service::start(identity, replica.clone(), socket)?;
+    let gate = Arc::new(super::joins::Closed);
+    let net_service = net::Service::start_with_gate(identity, replica.clone(), socket, gate)?;
     net_service.net().introduce(&joined.first_peer);
     // A server that started without the cluster's data could create duplicates, for example a second `admin` account.
     let caught_up = net_service.net().catch_up_with_cluster().await;

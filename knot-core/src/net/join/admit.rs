@@ -83,7 +83,7 @@ async fn complete_invitation(
     let is_new = replica.get(id).is_none_or(|server| server.key.is_none());
     let gate = shared.gate.as_ref().filter(|_| is_new);
     if let (Some(gate), Right::Invitation(_)) = (gate, right) {
-        gate.check(id).await?;
+        gate.check(id, from).await?;
     }
     let name_taken = replica
         .list::<Server>()

@@ -4,6 +4,7 @@
 //! The server listens on a Unix socket in its data directory, which only the directory's owner can
 //! enter. Each connection carries one request and one reply, each a line of JSON.
 
+pub mod actions;
 mod backups;
 mod connect;
 mod data;
@@ -18,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use knot_api::routes::ServerInvitation;
 use knot_core::id::ServerId;
 use knot_server_monitoring::health::{Overview, Step};
 use knot_server_state::host::Host;
@@ -61,6 +63,12 @@ pub enum Request {
     CancelDrain,
     /// Create a join token for a new server.
     JoinToken,
+    /// Like [`Request::JoinToken`], with the host as the name of the invitation.
+    JoinTokenFor(Host),
+    /// List the invitations of servers.
+    Invitations,
+    /// Revoke the invitation with this name or id.
+    Revoke(String),
     /// Remove a server from the cluster.
     Remove {
         /// The server's name or id.
@@ -84,6 +92,8 @@ pub enum Request {
     RotateDataKey,
     /// Create a new SSH host key for the cluster.
     RotateHostKey,
+    /// Give up the archives that this server keeps from earlier releases.
+    DeleteOldArchives,
     /// Create the admin account of this name if necessary, and set a new password.
     Admin(String),
     /// Create a sign-in link and an API token for this user. `knot-server dev` prints them.
@@ -93,33 +103,6 @@ pub enum Request {
 }
 
 impl Request {
-    /// Returns the action for the activity log, and what it concerns; `None` if the request changes
-    /// nothing, or is recorded before it runs.
-    pub fn action(&self) -> Option<(&'static str, &str)> {
-        Some(match self {
-            Self::CancelDrain => ("cancel-drain", ""),
-            Self::Status
-            | Self::Overview
-            | Self::Drain { .. }
-            | Self::Data(DataRequest::Changes { .. } | DataRequest::Rewind { dry_run: true, .. }) =>
-            {
-                return None;
-            }
-            Self::Data(DataRequest::Backups(request)) => (request.action()?, ""),
-            Self::JoinToken => ("invite-server", ""),
-            Self::Remove { server, .. } => ("remove-server", server),
-            Self::RotateKey | Self::FinishKeyRotation { .. } => ("rotate-server-key", ""),
-            Self::TrustData => ("trust-data", ""),
-            Self::RotateDataKey => ("rotate-data-key", ""),
-            Self::RotateHostKey => ("rotate-host-key", ""),
-            Self::Admin(name) => ("repair-admin", name),
-            Self::SignIn(name) => ("create-sign-in-link", name),
-            Self::Data(DataRequest::Import { .. }) => ("import-data", ""),
-            Self::Data(DataRequest::Revert { doc, .. }) => ("revert-change", doc),
-            Self::Data(DataRequest::Rewind { .. }) => ("revert-data", ""),
-        })
-    }
-
     /// Whether answering the request can take minutes.
     pub fn is_long(&self) -> bool {
         matches!(
@@ -158,6 +141,12 @@ pub enum Reply {
     DrainCancelled,
     /// Replies to [`Request::JoinToken`] with the token.
     JoinToken(String),
+    /// Replies to [`Request::Invitations`].
+    Invitations(Vec<ServerInvitation>),
+    /// Replies to [`Request::Revoke`] with the id of the invitation.
+    Revoked(ServerId),
+    /// Replies to [`Request::DeleteOldArchives`].
+    OldArchivesGivenUp,
     /// Replies to [`Request::Remove`].
     Removed {
         /// Id of the removed server.

@@ -31,6 +31,7 @@ use knot_server_rules::undo::{RewindOptions, rewind};
 use crate::{
     config::Config,
     control::{self, DataReply, DataRequest, Reply, Request},
+    unix_user::record_on_stopped,
 };
 
 pub use database::{Database, claim, create, is_back, open, open_mirror, open_or_salvage};
@@ -64,8 +65,12 @@ pub async fn run(config: &Config, request: DataRequest) -> Result<DataReply, Str
     }
     let identity = load_identity(&config.data)?;
     let (service, replica) = open(config, &identity).map_err(|error| with_causes(&error))?;
+    let action = request.action(&replica);
     let reply = handle(request, &identity, &replica, &config.data).await;
     service.stop().await;
+    if let Some((action, objects)) = action.filter(|_| reply.is_ok()) {
+        record_on_stopped(config, action, objects).await;
+    }
     reply
 }
 

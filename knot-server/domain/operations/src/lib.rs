@@ -10,3 +10,4 @@ pub mod https;
 mod migrations;
 pub mod recovery;
 pub mod systemd;
+pub mod unix_user;

@@ -3,6 +3,7 @@
 
 pub mod channels;
 pub mod editor;
+pub mod invitations;
 pub mod keepers;
 pub mod servers;
 pub mod write_policy;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::{extract::State, response::Response};
+use knot_api::routes::{InvitationState, ServerInvitation};
 use knot_core::{id::ServerId, model::ObservedState};
 use knot_facts::{indexes::Among, tally::Tally};
 use knot_server_http::{
@@ -15,6 +16,7 @@ use knot_server_monitoring::health::{
     keepers::leaving::{Loss, Losses, losses},
     some_of,
 };
+use knot_server_rules::cluster::servers::list_invitations;
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -42,6 +44,8 @@ pub struct ServersPage {
     pub chrome: Chrome,
     /// All servers.
     pub overview: Overview,
+    /// The unused invitations, if the user manages servers.
+    pub invitations: Vec<ServerInvitation>,
     /// Whether the user manages servers. Others see no findings, which name users and databases.
     pub may_manage: bool,
 }
@@ -230,7 +234,10 @@ impl LostCopies {
 const MAX_SPACES: usize = 12;
 
 pub(super) async fn list(State(app): State<App>, visitor: Visitor) -> Response {
+    // The page must also work for users who may see none, and while the database fails.
+    let invitations = list_invitations(&app, &visitor.caller).await.unwrap_or_default();
     let page = ServersPage {
+        invitations,
         may_manage: may_manage(&visitor.caller),
         chrome: visitor.chrome,
         overview: app.cluster.overview(&app.replica),

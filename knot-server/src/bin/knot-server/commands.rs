@@ -13,6 +13,7 @@ use knot_server_operations::{
     config::{Config, DEFAULT_DATA_DIR},
     control::{self, Change, Changes, DataReply, DataRequest, Reply, Request, Reverted, keepers},
     data, systemd,
+    unix_user::record_on_stopped,
 };
 
 const NOT_REVERTED: &str = "Removed access stays removed, and a space keeps its home and owner";
@@ -260,6 +261,7 @@ pub(crate) async fn rotate_host_key(config: &Config) -> Result<(), Failure> {
 
 pub(crate) async fn recover(config: &Config, force: bool) -> Result<(), Failure> {
     let recovered = node::recover_alone(config, force).await?;
+    record_on_stopped(config, "recover-server", Vec::new()).await;
     println!(
         "{} continues the cluster alone, with the new id {}; its old id {} was removed",
         config.name, recovered.now, recovered.before

@@ -94,11 +94,20 @@ enum Command {
         #[command(flatten)]
         server: set_up::NewServer,
     },
-    /// Create a token that admits one more server, and show its join line
+    /// Create a token that admits one more server within 24 hours, and show its join line
     Token {
         /// Host name or IP address of the new machine; print only the line for it
         #[arg(long, value_name = "HOST")]
         host: Option<Host>,
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// List the invitations of servers that have not joined
+    Invitations(Flags),
+    /// Revoke an invitation, so that its token admits no server
+    Revoke {
+        /// Name or id of the invitation
+        invitation: String,
         #[command(flatten)]
         flags: Flags,
     },
@@ -372,6 +381,10 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         }
         Command::Init { server, cluster } => set_up::init(&server, cluster).await,
         Command::Token { host, flags } => set_up::token(&settings::load(&flags)?, host).await,
+        Command::Invitations(flags) => set_up::invitations(&settings::load(&flags)?).await,
+        Command::Revoke { invitation, flags } => {
+            set_up::revoke(&settings::load(&flags)?, invitation).await
+        }
         Command::Join { address, token, server } => set_up::join(&server, &address, &token).await,
         Command::Describe(command) => {
             print!("{}", command.run(guide::hide_unused_settings(definition()))?);
@@ -430,9 +443,9 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Backup { command, local } => backup::run(&local.config()?, command).await,
         Command::Restore(arguments) => return restore::restore(&arguments).await,
         Command::Drill(arguments) => return restore::drill(&arguments).await,
-        Command::Rebuild(flags) => operations::rebuild(&settings::load(&flags)?),
+        Command::Rebuild(flags) => operations::rebuild(&settings::load(&flags)?).await,
         Command::Store(StoreCommand::Migrate { from, to, flags }) => {
-            operations::migrate(&settings::load(&flags)?, &from.parse()?, &to.parse()?)
+            operations::migrate(&settings::load(&flags)?, &from.parse()?, &to.parse()?).await
         }
         Command::Admin { account, flags } => {
             let config = settings::load(&flags)?;

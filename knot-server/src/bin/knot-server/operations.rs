@@ -10,6 +10,7 @@ use knot_server_operations::{
     config::{Config, QUIC_PORT, StoreLocation},
     control::{self, Connected, Reply, Request},
     data,
+    unix_user::record_on_stopped,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -137,14 +138,15 @@ pub(crate) async fn cancel_drain(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(crate) fn rebuild(config: &Config) -> Result<(), Failure> {
+pub(crate) async fn rebuild(config: &Config) -> Result<(), Failure> {
     data::load_identity(&config.data).map_err(Failure)?;
     data::request_rebuild(config)?;
+    record_on_stopped(config, "rebuild-database", Vec::new()).await;
     println!("{} rebuilds its database at its next start", config.name);
     Ok(())
 }
 
-pub(crate) fn migrate(
+pub(crate) async fn migrate(
     config: &Config,
     from: &StoreLocation,
     to: &StoreLocation,
@@ -162,6 +164,7 @@ pub(crate) fn migrate(
         [from, to],
         progress,
     )?;
+    record_on_stopped(config, "migrate-store", Vec::new()).await;
     println!(
         "Copied and verified {}, {} and {}",
         counted(copied.documents, "document"),
@@ -174,12 +177,7 @@ pub(crate) fn migrate(
 
 /// Lets the running server delete the archives that it keeps from earlier releases.
 pub(crate) async fn delete_old_archives(config: &Config) -> Result<(), Failure> {
-    // This fails if the directory is not that of a running server.
-    control::request(&config.data, &Request::Status).await?;
-    knot_facts::migrations::archives::OldArchives::give_up(&config.data).map_err(|error| {
-        let data = config.data.display();
-        Failure(format!("cannot write to {data}: {error}; run this as the server's user"))
-    })?;
+    control::request(&config.data, &Request::DeleteOldArchives).await?;
     println!(
         "Request accepted; `knot-server doctor` names the archives until the server has seen it"
     );

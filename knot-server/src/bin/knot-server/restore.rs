@@ -16,6 +16,7 @@ use knot_server_operations::{
     config::{Config, Flags, NewConfig},
     control::BackupRequest,
     recovery::{self, Consent, Error, Operator, Options, Restored},
+    unix_user::record_on_stopped,
 };
 use knot_server_rules::undo::Rewound;
 
@@ -82,6 +83,7 @@ pub(crate) async fn restore(
             let stored = Flags { data: Some(config.data.clone()), ..Flags::default() };
             NewConfig::load(&stored, None)?.with_outbound(outbound).save()?;
         }
+        record_on_stopped(&config, "restore-server", Vec::new()).await;
         println!("Restored {} to {}", config.name, config.data.display());
         if !options.all_lost {
             println!(

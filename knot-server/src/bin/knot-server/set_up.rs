@@ -1,4 +1,4 @@
-//! `init`, `token` and `join`: the commands that set up a cluster, and what they print.
+//! `init`, `token`, `invitations`, `revoke` and `join`: the commands that set up a cluster, and what they print.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -93,7 +93,8 @@ pub(crate) async fn init(server: &NewServer, cluster: node::ClusterOptions) -> R
 
 /// Prints a join token, or with `host`, the line that uses it.
 pub(crate) async fn token(config: &Config, host: Option<Host>) -> Result<(), Failure> {
-    let Reply::JoinToken(token) = ask_once_started(config, &Request::JoinToken).await? else {
+    let request = host.clone().map_or(Request::JoinToken, Request::JoinTokenFor);
+    let Reply::JoinToken(token) = ask_once_started(config, &request).await? else {
         return Err(unexpected());
     };
     if host.is_some() {
@@ -111,6 +112,20 @@ pub(crate) async fn token(config: &Config, host: Option<Host>) -> Result<(), Fai
     if let Ok(line) = control::join_line(&config.data, shown, None).await {
         eprintln!("\nInstall knot on the new machine, and paste this line there{note}:\n{line}");
     }
+    Ok(())
+}
+
+pub(crate) async fn invitations(config: &Config) -> Result<(), Failure> {
+    let Reply::Invitations(all) = ask_once_started(config, &Request::Invitations).await? else {
+        return Err(unexpected());
+    };
+    print!("{}", knot_cli::invitation_table(&all));
+    Ok(())
+}
+
+pub(crate) async fn revoke(config: &Config, invitation: String) -> Result<(), Failure> {
+    ask_once_started(config, &Request::Revoke(invitation.clone())).await?;
+    println!("Revoked the invitation {invitation}");
     Ok(())
 }
 

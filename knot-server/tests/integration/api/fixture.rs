@@ -115,7 +115,7 @@ pub(crate) async fn start_server_on(
         )
         .await
         .unwrap();
-    let peers = Arc::new(Peers::default());
+    let peers = Arc::new(Peers::new(replica.clone()));
     let agents = Arc::new(Agents::default());
     let drain = CancellationToken::new();
     let keys = keys(&replica).await;

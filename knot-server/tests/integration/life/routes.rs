@@ -109,6 +109,7 @@ const WITHOUT_STEP: [(&str, &[&str]); 10] = [
         "it changes the members or the backups of the cluster: `recovery` and `keepers` test it",
         &[
             "POST /servers/tokens",
+            "DELETE /servers/tokens/{invitation}",
             "POST /backups",
             "POST /backups/drills",
             "POST /keepers/drills",

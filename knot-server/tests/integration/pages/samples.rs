@@ -139,6 +139,11 @@ pub(crate) fn every_page() -> Vec<String> {
         next: LocalPath::parse("/templates?q=\"><script>").expect("a local path"),
     };
     let servers = ServersPage {
+        invitations: vec![knot_api::routes::ServerInvitation {
+            name: HOSTILE.to_owned(),
+            user: Some(HOSTILE.to_owned()),
+            ..Default::default()
+        }],
         chrome: chrome(),
         may_manage: true,
         overview: Overview {

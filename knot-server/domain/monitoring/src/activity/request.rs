@@ -102,7 +102,7 @@ impl Request {
             self.parameters.iter().any(|(_, value)| object.id == *value || object.name == *value)
         };
         // An interrupted request has no response.
-        let shown = if shown.entries().next().is_none() { &written } else { &shown };
+        let shown = if shown.entries().next().is_none() && !signs_in { &written } else { &shown };
         // The response to a write can also show what others have changed.
         let shows_others = self.writes && !signs_in && shown.entries().nth(1).is_some();
         let own = shown.entries().filter_map(|(doc, heads)| {

@@ -31,20 +31,6 @@ pub enum BackupRequest {
     RecordDrill(Drill),
 }
 
-impl BackupRequest {
-    /// Returns the action for the activity log.
-    pub(super) fn action(&self) -> Option<&'static str> {
-        match self {
-            Self::Show | Self::RecordDrill(_) => None,
-            Self::SetUp(..) | Self::RemoveKey(_) | Self::RotateKeys | Self::Schedule(_) => {
-                Some("change-backups")
-            }
-            Self::Now => Some("back-up-cluster"),
-            Self::Prune => Some("prune-backups"),
-        }
-    }
-}
-
 /// The backups after a [`BackupRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupReply {

@@ -433,9 +433,15 @@ pub fn find_template_of(
     }
 }
 
-/// Returns the display names of servers and invitations.
+/// Returns whether the document of a server is an invitation that no server has used.
+pub fn is_invitation(server: &Server) -> bool {
+    server.key.is_none() && server.invitation.is_some()
+}
+
+/// Returns the display names of servers. An invitation takes no name from them.
 pub fn server_names(app: &App) -> Names<()> {
-    let servers = app.replica.list::<Server>();
+    let mut servers = app.replica.list::<Server>();
+    servers.retain(|server| !is_invitation(server));
     names::of(&app.replica, &servers, |server| ((), &server.name))
 }
 

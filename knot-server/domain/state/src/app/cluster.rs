@@ -47,9 +47,12 @@ pub trait ClusterControl: Send + Sync {
     /// changes.
     fn changes(&self) -> watch::Receiver<u64>;
 
-    /// Creates an invitation for a new server with this name, and returns its join token.
-    fn join_token(&self, name: String, by: Author)
-    -> BoxFuture<'_, Result<String, JoinTokenError>>;
+    /// Creates an invitation for a new server with this name, and returns its id and its join token.
+    fn join_token(
+        &self,
+        name: String,
+        by: Author,
+    ) -> BoxFuture<'_, Result<(Id<Server>, String), JoinTokenError>>;
 
     /// Returns a line for the shell of a new machine, which joins with a token and starts the server.
     fn join_line(&self, token: &str, name: &str, _host: Option<&str>) -> String {

@@ -1,11 +1,11 @@
 //! The cluster's servers: listing, inviting and removing them.
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
-use knot_api::{Invitation, Invite, Servers};
+use knot_api::{Invitation, Invite, Servers, routes::ServerInvitations};
 use knot_core::model;
 use knot_server_http::http::{
     body::Body,
-    causality::{WithToken, recent, tombstone_token},
+    causality::{WithToken, document_token, recent, tombstone_token},
     extract::{PathParam, QueryParams},
     list::ListQuery,
 };
@@ -24,7 +24,15 @@ handlers! {
     LIST_SERVERS => list { responses((status = 200, body = Servers)) }
 
     /// Creates an invitation for a new server. Requires admin rights.
+    ///
+    /// Its token admits one server within 24 hours, as long as the caller may still invite servers.
     INVITE_SERVER => invite { request_body = Invite, responses((status = 201, body = Invitation)) }
+
+    /// Lists the invitations that were neither used nor revoked. Requires admin rights.
+    LIST_SERVER_INVITATIONS => list_invitations { responses((status = 200, body = ServerInvitations)) }
+
+    /// Revokes an invitation. Requires admin rights.
+    REVOKE_SERVER_INVITATION => revoke { responses((status = 204)) }
 
     /// Removes a server from the cluster, or revokes an invitation. Requires admin rights.
     ///
@@ -50,9 +58,28 @@ async fn invite(
     caller: Caller,
     Body(wanted): Body<Invite>,
 ) -> Result<WithToken<(StatusCode, Json<Invitation>)>, Problem> {
-    let invitation = servers::invite(&app, &caller, wanted).await?;
-    let shown = recent::<model::Server>(&app.replica, |_| true);
+    let (id, invitation) = servers::invite(&app, &caller, wanted).await?;
+    let shown = app.replica.get(id).as_ref().map(document_token).unwrap_or_default();
     Ok(caller.answer((StatusCode::CREATED, Json(invitation)), &shown))
+}
+
+async fn list_invitations(
+    State(app): State<App>,
+    caller: Caller,
+    query: ListQuery,
+) -> Result<WithToken<Response>, Problem> {
+    let invitations = servers::list_invitations(&app, &caller).await?;
+    let token = recent::<model::Server>(&app.replica, |_| true);
+    query.answer(&caller, &ServerInvitations { invitations }, &token)
+}
+
+async fn revoke(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam(key): PathParam,
+) -> Result<WithToken<StatusCode>, Problem> {
+    let invitation = servers::revoke(&app, &caller, &key).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(invitation.into())))
 }
 
 /// Options of a removal.

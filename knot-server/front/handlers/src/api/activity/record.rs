@@ -11,7 +11,10 @@ use knot_api::{
     ActivityOutcome,
     routes::{self, Action, ActionKind},
 };
-use knot_core::{net::Origin, replica::Memo};
+use knot_core::{
+    net::Origin,
+    replica::{Memo, Writes},
+};
 use knot_server_http::steps::Next;
 use knot_server_monitoring::{
     activity::{
@@ -43,7 +46,11 @@ pub async fn record(app: &App, request: Request, next: impl Next) -> Response {
     let handled = std::pin::pin!(next.run(Request::from_parts(parts, body)));
     let handled = with_notes(Arc::clone(&notes), handled);
     let response = match write.as_ref().and_then(|write| write.memo.as_ref()) {
-        Some(memo) => memo.scope(handled).await,
+        Some(memo) => {
+            let (response, written) = Writes::of(memo.scope(handled)).await;
+            notes.lock().written = written.token();
+            response
+        }
         None => handled.await,
     };
     let memo = write.as_mut().and_then(|write| write.memo.take());
@@ -54,7 +61,7 @@ pub async fn record(app: &App, request: Request, next: impl Next) -> Response {
         let result = if outcome == ActivityOutcome::Refused { "refused" } else { "ok" };
         METRICS.sign_ins.add([result], 1);
     }
-    let notes = with_writes(&notes, memo.as_ref());
+    let notes = notes.lock().clone();
     let request =
         write.as_ref().map_or_else(|| target.request(), |write| Arc::clone(&write.request));
     let entry = request.entry(&app.replica, notes.clone(), outcome);
@@ -63,12 +70,6 @@ pub async fn record(app: &App, request: Request, next: impl Next) -> Response {
         None => app.activity.record(entry).await,
     }
     response
-}
-
-/// Returns the notes of a request that has ended, with the documents that it has changed.
-fn with_writes(notes: &Mutex<Notes>, memo: Option<&Memo>) -> Notes {
-    let written = memo.and_then(Memo::stored).map(|stored| stored.writes).unwrap_or_default();
-    Notes { written, ..notes.lock().clone() }
 }
 
 /// What a request asks for, and from where. Most requests get no entry, so nothing is copied yet.
@@ -156,7 +157,8 @@ impl Write {
 impl Drop for Write {
     fn drop(&mut self) {
         let Some(memo) = self.memo.take() else { return };
-        let notes = with_writes(&self.notes, Some(&memo));
+        let written = memo.stored().map(|stored| stored.writes).unwrap_or_default();
+        let notes = Notes { written, ..self.notes.lock().clone() };
         if notes.user.is_some()
             && let Ok(runtime) = Handle::try_current()
         {
