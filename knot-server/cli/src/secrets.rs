@@ -194,6 +194,9 @@ pub(crate) async fn git(context: &Context, git: Git) -> Result<(), Failure> {
 #[derive(Debug, Subcommand)]
 pub(crate) enum SpaceCommand {
     /// Let a space use your secrets, after it was shared, given to you, or created from a pull request
+    ///
+    /// It can then use your forwarded SSH agent too. From its next start on, a space that is or was shared also gets its
+    /// secret parameters, and reaches your other spaces. So can everybody with whom it is shared now.
     Consent {
         /// Name or id of the space
         name: String,
@@ -211,11 +214,18 @@ pub(crate) async fn consent(context: &Context, command: SpaceCommand) -> Result<
         context.client()?.send(&entry.at([&name]), EMPTY).await?;
     let text = match response.value.secrets.as_slice() {
         _ if withdraw => {
-            format!("{name} no longer gets its owner's secrets; it keeps variables until it stops")
+            format!(
+                "{name} no longer gets its owner's secrets; it keeps its variables and its network until it stops"
+            )
         }
-        [] => format!("{name} may use your secrets, but it is in the scope of none"),
+        [] => format!(
+            "{name} may use your secrets, but it is in the scope of none; it gets any secret parameters and your network at its next start"
+        ),
         secrets => {
-            format!("{name} may use {}; it gets variables at its next start", secrets.join(", "))
+            format!(
+                "{name} may use {}; it gets variables and your network at its next start",
+                secrets.join(", ")
+            )
         }
     };
     context.output.show(&response.raw, |_| clean(&text) + "\n")

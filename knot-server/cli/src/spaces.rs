@@ -12,6 +12,7 @@ mod relocate;
 mod repository;
 pub(crate) mod review;
 pub(crate) mod services;
+mod sharing;
 mod stops;
 
 use serde_json::json;
@@ -151,7 +152,7 @@ pub(crate) async fn wait_and_print(
     let elapsed = format_duration(progress.elapsed());
     drop(progress);
     let runs = end.value.observed == Observed::Running;
-    let withheld = if runs { repository::withheld(client, &end.value).await } else { Vec::new() };
+    let withheld = if runs { sharing::withheld(client, &end.value).await } else { Vec::new() };
     context.output.show(&end.raw, |_| {
         let space = &end.value;
         // For example a command that could not start.
@@ -163,7 +164,8 @@ pub(crate) async fn wait_and_print(
             state_in_sentence(space),
             space.home
         ));
-        let more = runs.then(|| repository::remarks(space, &withheld));
+        let more = runs
+            .then(|| repository::remarks(space, &withheld) + &sharing::remarks(space, &withheld));
         format!("{outcome}\n{}", more.unwrap_or_default())
     })?;
     expectation.check_setup(&end.value)
@@ -266,7 +268,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     };
     // A script that polls must not keep git busy.
     let work = stops::work(&client, &response.value, context.shows_progress()).await;
-    let withheld = repository::withheld(&client, &response.value).await;
+    let withheld = sharing::withheld(&client, &response.value).await;
     if let Some(fields) = response.raw.as_object_mut() {
         fields.extend(work.known.then(|| ("work".to_owned(), json!(work))));
         fields.extend(ports.editor_url.as_ref().map(|url| ("editor_url".to_owned(), json!(url))));
@@ -346,6 +348,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         pairs.extend(continuation::lines(&space));
         pairs.extend(lifetime::lines(&space, response.now));
         pairs.extend(repository::lines(&space, &withheld));
+        pairs.extend(sharing::lines(&space, &withheld));
         pairs.push(("Unsaved work", stops::work_cell(&space, &work)));
         pairs.push(("Editor", ports.editor_url.clone().unwrap_or_default().into()));
         pairs.extend(ports::lines(ports).into_iter().map(|line| ("Port", line.into())));

@@ -260,6 +260,8 @@ mod tests {
             desired,
             observed,
             enterable: false,
+            apart: false,
+            awaits_restart: false,
             cause: None,
             notices: Vec::new(),
             health: None,

@@ -190,6 +190,9 @@ impl Until {
 }
 
 impl Wait {
+    /// Waits as a command does without these options.
+    pub(super) const USUAL: Self = Self { wait: Until::Outcome, no_wait: false, timeout: None };
+
     /// Returns whether to wait for the whole set-up.
     pub(crate) fn needs_setup(&self) -> bool {
         self.wait == Until::SetUp

@@ -1,20 +1,15 @@
-//! `knot space edit`, `share` and `unshare`.
+//! `knot space edit`.
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _};
 
 use super::super::client::{ApiResponse, Body};
 use super::super::context::Context;
 use super::super::failure::Failure;
 use super::super::text::clean;
-use super::arguments::{Consent, EditSpace as Edit, Share};
-use super::relocate::agrees;
+use super::arguments::EditSpace as Edit;
 use knot_api::routes;
-use knot_api::{EditSpace, ForUser, Space};
+use knot_api::{EditSpace, Space};
 use knot_input::repository::{self, Address};
-
-/// The value that the API shows in place of a secret.
-const SEALED: &str = "sealed";
 
 pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure> {
     let client = context.client()?;
@@ -49,61 +44,5 @@ pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure
     }
     context.output.show(&space.raw, |_| {
         format!("Changed {name}; clone its repository with `knot space restart {name}`\n")
-    })
-}
-
-pub(super) async fn share(
-    context: &Context,
-    Share { name, user }: Share,
-    yes: bool,
-) -> Result<(), Failure> {
-    let (client, request) = (context.client()?, ForUser { user });
-    let asks = !yes && io::stdin().is_terminal();
-    if asks {
-        let space: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([&name])).await?;
-        if let Some(warning) = secret_parameters(&space.value, &request.user) {
-            agrees(context, &Consent { dry_run: false, yes }, &space.raw, warning).await?;
-        }
-    }
-    let space: ApiResponse<Space> =
-        client.send(&routes::SHARE_SPACE.at([&name]), Body::Json(&request)).await?;
-    if !asks && let Some(warning) = secret_parameters(&space.value, &request.user) {
-        eprint!("{warning}");
-    }
-    if space.value.enterable {
-        let name = clean(&space.value.name);
-        eprintln!(
-            "Note: {name} is running, and keeps any secret variables of its owner until it stops"
-        );
-    }
-    show_shares(context, &space)
-}
-
-pub(super) async fn unshare(context: &Context, Share { name, user }: Share) -> Result<(), Failure> {
-    let (client, request) = (context.client()?, ForUser { user });
-    let space = client.send(&routes::UNSHARE_SPACE.at([&name]), Body::Json(&request)).await?;
-    show_shares(context, &space)
-}
-
-/// Returns a line that names the secret parameters which a guest can read, if there are any.
-fn secret_parameters(space: &Space, guest: &str) -> Option<String> {
-    let secret = space.parameters.iter().filter(|(_, value)| *value == SEALED);
-    let names: Vec<_> = secret.map(|(name, _)| name.as_str()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "Note: the share lets {} read these secret parameters: {}; `knot space parameters` changes them\n",
-            clean(guest),
-            clean(&names.join(", "))
-        )
-    })
-}
-
-fn show_shares(context: &Context, space: &ApiResponse<Space>) -> Result<(), Failure> {
-    context.output.show(&space.raw, |_| {
-        let users = match space.value.shares.join(", ") {
-            none if none.is_empty() => "no other users".to_owned(),
-            names => names,
-        };
-        format!("{} is shared with {}\n", clean(&space.value.name), clean(&users))
     })
 }

@@ -11,7 +11,7 @@ use super::arguments::{
 use super::services;
 use super::{
     change, change_state, continuation, copy, create, delete, fetch, lifetime, list, open,
-    other_copy, parameters, relocate, repository, review, show, stop, stops,
+    other_copy, parameters, relocate, repository, review, sharing, show, stop, stops,
 };
 use crate::context::Context;
 use crate::failure::Failure;
@@ -190,10 +190,16 @@ pub(crate) enum Command {
     /// Change a space's names, description, note or dependencies, or correct its repository
     Edit(EditSpace),
     /// Let another user enter a space, start it and stop it
+    ///
+    /// Until you run `knot space consent`, the space then lacks your secrets and its secret parameters, and cannot reach
+    /// your other spaces. If it runs with any of these, the user can enter it only after a restart.
     Share {
         #[command(flatten)]
         share: Share,
-        /// Do not ask if the user could read secret parameters
+        /// Restart the space if the user could not enter it otherwise
+        #[arg(long)]
+        restart: bool,
+        /// Do not ask whether to restart the space; only --restart then does that
         #[arg(long, short)]
         yes: bool,
     },
@@ -374,8 +380,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         }
         Command::Parameters { name, set, unset } => parameters(context, &name, set, unset).await,
         Command::Edit(edit) => change::edit(context, edit).await,
-        Command::Share { share, yes } => change::share(context, share, yes).await,
-        Command::Unshare(share) => change::unshare(context, share).await,
+        Command::Share { share, restart, yes } => {
+            sharing::share(context, share, restart, yes).await
+        }
+        Command::Unshare(share) => sharing::unshare(context, share).await,
         Command::Move(to) => relocate::move_to(context, to).await,
         Command::Continue { change } => continuation::run(context, &change).await,
         Command::Recover(options) => relocate::recover(context, options).await,

@@ -306,9 +306,12 @@ pub(crate) async fn agrees(
     if !asks {
         return Ok(true);
     }
-    eprint!("Continue? [y/N] ");
-    match tokio::task::spawn_blocking(|| io::stdin().lines().next()).await {
-        Ok(Some(Ok(answer))) if knot_input::keyword::boolean(&answer) == Ok(true) => Ok(true),
-        _ => Err(Failure::local("cancelled")),
-    }
+    if confirms("Continue?").await { Ok(true) } else { Err(Failure::local("cancelled")) }
+}
+
+/// Asks a question on the terminal. Returns whether the answer is yes.
+pub(super) async fn confirms(question: &str) -> bool {
+    eprint!("{question} [y/N] ");
+    let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await;
+    matches!(answer, Ok(Some(Ok(answer))) if knot_input::keyword::boolean(&answer) == Ok(true))
 }

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use knot_api::{NewRepository, Setup, SetupStep, Space, SpaceConsent, SpaceRepository, routes};
+use knot_api::{NewRepository, Setup, SetupStep, Space, SpaceRepository};
 use knot_input::repository::Address;
 
 use super::arguments::Repository;
 use crate::{
-    client::Client,
     failure::Failure,
     input::read_line,
     text::{Cell, Colour, clean},
@@ -149,11 +148,6 @@ fn findings(space: &Space, withheld: &[String]) -> Vec<(&'static str, String, Co
         let text = format!("{}; see `knot secret --help`", missing.join(", "));
         all.push(("Missing secrets", text, Colour::Busy));
     }
-    if !withheld.is_empty() {
-        let names = withheld.join(", ");
-        let text = format!("{names} withheld until you agree; see `knot space consent --help`");
-        all.push(("Secrets", text, Colour::Busy));
-    }
     all
 }
 
@@ -170,15 +164,6 @@ fn correction(name: &str, repository: &SpaceRepository) -> String {
         Some(options) => format!("if it is that of a page, run `knot space edit {name} {options}`"),
         None => format!("if it is wrong, run `knot space edit {name} --repo URL`"),
     }
-}
-
-/// Returns the names of the secrets that the user has for a space, if it lacks the consent to them.
-pub(super) async fn withheld(client: &Client, space: &Space) -> Vec<String> {
-    if space.repository.as_ref().is_none_or(|one| one.consent) || space.confined_to.is_some() {
-        return Vec::new();
-    }
-    let consent = client.get::<SpaceConsent>(&routes::GET_CONSENT.at([&space.id])).await;
-    consent.map(|consent| consent.value.secrets).unwrap_or_default()
 }
 
 /// Returns the repository and its branch, for a list.

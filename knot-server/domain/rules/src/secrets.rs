@@ -2,6 +2,7 @@
 //! decides which of them a space gets.
 
 pub mod consent;
+pub mod ssh_agent;
 mod values;
 
 use knot_api::{AddSecret, EditSecret};

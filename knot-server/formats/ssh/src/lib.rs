@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod agent_sockets;
 mod channel;
 mod client;
 mod config;
@@ -28,6 +29,7 @@ mod stream;
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
+    agent_sockets::leads_to_agent,
     client::{Client, Ending},
     config::{HostKey, SERVER_ID, config, host_key},
     endpoint::{Attempt, Endpoint, KEYLESS_JUMP, Login, Permissions, Verdict},

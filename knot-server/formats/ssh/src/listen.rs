@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
+    agent_sockets,
     channel::{ChannelWriter, pump},
     connection::{AgentSocket, Connection, Listening},
     connector, run_until,
@@ -44,7 +45,7 @@ pub(super) async fn agent(
     if let Some(open) = socket.as_ref().filter(|socket| !socket.ended.is_cancelled()) {
         return Ok(Some(open.path.clone()));
     }
-    let listener = Uuid::new_v4();
+    let listener = agent_sockets::new_listener();
     let open = Open::Listen { listener, at: Target::Unix(String::new()), user: None };
     let opened = connector::ready(&**space, &open, &|_| {}).await;
     let Session { reader, writer, bound, .. } = opened.map_err(|error| error.to_string())?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use knot_lasting::Interruption;
 use knot_protocol::{
     agent::{Answer, Open, Refusal, Target},
     wire::{self, MAX_AGENT_FRAME},
@@ -113,7 +114,12 @@ impl Session {
             Ok(Some(Answer::Listening(at))) => Ok(Self { bound: Some(at), ..session }),
             Ok(Some(Answer::Refused { refusal, why })) => Err(OpenError::Refused { refusal, why }),
             Ok(None) => Err(broken("the agent closed the stream")),
-            Err(wire::Error::Stream(error)) => Err(broken(&error.to_string())),
+            Err(wire::Error::Stream(error)) => {
+                Err(match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                    Some(Interruption::Revoked(why)) => OpenError::failed(why.clone()),
+                    _ => broken(&error.to_string()),
+                })
+            }
             Err(error) => Err(broken(&error.to_string())),
         }
     }

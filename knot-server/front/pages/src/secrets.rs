@@ -12,14 +12,19 @@ use knot_core::{
     model::{Space, User},
     replica::Doc,
 };
-use knot_facts::{indexes::repositories_of, secrets::Holder};
+use knot_facts::{guests, indexes::repositories_of, secrets::Holder};
 use knot_server_http::{html::html, http::causality::document_token};
 use knot_server_rules::secrets::{self, consent};
 use knot_server_state::{
-    access::{Caller, lookup::own_account},
+    access::{
+        Caller,
+        lookup::own_account,
+        permissions::{self, SpaceAction},
+    },
     app::App,
 };
 use knot_server_views as api;
+use knot_templates::template_file::notation::is_sealed;
 
 use super::{Chrome, visitor::Visitor};
 
@@ -95,12 +100,24 @@ struct ConsentBanner {
     consent: SpaceConsent,
     is_shared: bool,
     was_given_away: bool,
+    /// Whether the caller owns the space, and it is [apart](Space::is_apart).
+    is_apart: bool,
+    /// The names of the secret parameters.
+    parameters: Vec<String>,
+    /// Whether guests wait for a restart, which the caller may request.
+    offers_restart: bool,
 }
 
 /// Returns the HTML of the notice about a space's consent. It is hidden unless the caller owns the
-/// space, and has secrets for it.
+/// space, and the consent decides something. A second notice offers the restart that guests wait for.
 pub(crate) fn consent_banner(app: &App, caller: &Caller, space: &Doc<Space>) -> String {
+    let status = knot_facts::status::of(&app.replica, space.id(), space.placement.server);
+    let secret = space.parameters.iter().filter(|(_, value)| is_sealed(value));
     let banner = ConsentBanner {
+        is_apart: space.is_apart() && space.owner() == caller.user,
+        parameters: secret.map(|(name, _)| name.clone()).collect(),
+        offers_restart: status.is_some_and(|status| guests::awaits_restart(space, &status))
+            && permissions::may(caller, space, SpaceAction::Run),
         space: space.id().to_string(),
         consent: consent::show(app, caller, space),
         is_shared: space.shared_with().next().is_some(),

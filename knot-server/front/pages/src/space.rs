@@ -218,6 +218,8 @@ impl BackupsTab {
 /// The users of a space and of its ports.
 #[derive(Clone, Debug, Default)]
 pub struct SharingTab {
+    /// The HTML of the notices about the consent, and about the restart that guests wait for.
+    pub consent: String,
     /// The users that it is shared with, as id and name.
     pub users: Vec<(String, String)>,
     /// The users who may accept the space as their own, as id and name.

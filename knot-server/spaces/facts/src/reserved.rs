@@ -1,6 +1,6 @@
 //! The powers that are reserved for the users of a template.
 //!
-//! No other user can become the owner of a space that has one. An owner who has lost the right to the template can still
+//! No other user can become the owner or a guest of a space that has one. An owner who has lost the right to the template can still
 //! start the space, and so reach its files.
 //! The space then keeps its powers, except a registry login. It also gets those that the template gains later.
 //!

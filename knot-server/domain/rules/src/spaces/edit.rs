@@ -12,6 +12,7 @@ use knot_core::{
     replica::{Committed, Doc},
     schema::Edit,
 };
+use knot_facts::guests;
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -26,7 +27,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{base_of, change, change_since, confined, former_names, to_change};
+use super::{base_of, change, change_since, confined, former_names, owners, to_change};
 use crate::{merge::Base, secrets::consent};
 
 /// Maximum length of a description or note, in bytes.
@@ -235,6 +236,7 @@ pub async fn share(
     if user.id() == space.owner() {
         return Err(invalid(&format!("{} owns the space: choose another user", user.name)));
     }
+    check_template(app, &space, &user).await?;
     let id = user.id();
     let insert = move |edit: &mut Edit<'_, Space>| {
         let ownership = edit.ownership;
@@ -243,11 +245,27 @@ pub async fn share(
             // The owner may be consenting on another server, without knowing of this share.
             edit.force();
         }
+        edit.set(Space::had_guests, true);
         edit.put(Space::shares, &id, ownership);
     };
     let committed = change(app, caller, &space, insert).await?;
     tracing::info!(space = %space.id(), with = %id, by = %caller.user, "space shared");
     Ok(committed)
+}
+
+/// Returns an error if a space has something that is reserved for the users of its template, and a guest is not among them.
+async fn check_template(app: &App, space: &Doc<Space>, guest: &Doc<User>) -> Result<(), Problem> {
+    owners::check_template(app, space, guest.id(), &guest.name).await?;
+    match guests::reserved_against(&app.replica, space, guest.id()) {
+        None => Ok(()),
+        Some(what) => Err(Problem::new(
+            Code::Forbidden,
+            format!(
+                "{} {what}, and {} may not use that template: ask an admin for one of the template's groups",
+                space.name, guest.name
+            ),
+        )),
+    }
 }
 
 /// Stops sharing a space with a user.
@@ -263,6 +281,9 @@ pub async fn unshare(
         // A consent that a share has ended must not return: the guest may have left a program behind.
         if edit.consent.is_some() && edit.valid_consent().is_none() {
             edit.set(Space::consent, None);
+        }
+        if edit.shares.contains_key(&id) {
+            edit.set(Space::had_guests, true);
         }
         edit.remove_entry(Space::shares, &id);
         // The share may exist only on servers that are unreachable.

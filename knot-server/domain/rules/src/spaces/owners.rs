@@ -183,15 +183,15 @@ fn check_names(lookup: &Lookup<'_>, space: &Doc<Space>, owner: &Doc<User>) -> Re
     }
 }
 
-/// Returns an error if a space has a power that is reserved for the users of its template, and the new owner is
-/// not among them. `who` names that owner in the message.
-async fn check_template(
+/// Returns an error if a space has a power that is reserved for the users of its template, and a new owner or guest is
+/// not among them. `who` names that user in the message.
+pub(super) async fn check_template(
     app: &App,
     space: &Doc<Space>,
-    owner: Id<User>,
+    user: Id<User>,
     who: &str,
 ) -> Result<(), Problem> {
-    let (what, remedy) = match reserved::obstacle(&app.replica, space, owner).await {
+    let (what, remedy) = match reserved::obstacle(&app.replica, space, user).await {
         None => return Ok(()),
         Some(Obstacle::Power(what)) => (what, "ask an admin for one of the template's groups"),
         Some(Obstacle::EarlierRevision) => (

@@ -17,7 +17,7 @@ use axum::http::{
     header::{ORIGIN, REFERER},
     request::Parts,
 };
-use knot_core::model::Space;
+use knot_core::{model::Space, replica::Doc};
 use knot_rights::principal::reaches;
 use knot_server_state::app::{
     App, PortSettings,
@@ -31,7 +31,12 @@ fn header<'a>(parts: &'a Parts, name: &str) -> Option<&'a str> {
 }
 
 /// Returns whether an origin or a URL is that of a port whose space [`reaches`] this one.
-pub(super) fn is_trusted(app: &App, settings: &PortSettings, page: &str, space: &Space) -> bool {
+pub(super) fn is_trusted(
+    app: &App,
+    settings: &PortSettings,
+    page: &str,
+    space: &Doc<Space>,
+) -> bool {
     let Some(domain) = &settings.domain else { return false };
     let authority = page.split_once("://").and_then(|(_, rest)| rest.split('/').next());
     let address = authority.and_then(|authority| below(authority, domain)).and_then(Address::parse);

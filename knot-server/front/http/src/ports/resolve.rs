@@ -8,9 +8,10 @@ use knot_core::{
     names::Purpose,
     replica::{Doc, Replica},
 };
+use knot_facts::guests;
 use knot_rights::{
     grants_hold, is_suspended,
-    principal::{Principal, reaches},
+    principal::{Principal, may_draw_on},
 };
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup, TurnedOff, may_enter},
@@ -56,7 +57,7 @@ pub(crate) fn find(app: &App, address: &Address) -> Option<(Doc<Space>, PortName
 }
 
 /// Whether a caller may open a port of a space over HTTP.
-pub(crate) fn may_open(app: &App, caller: Option<&Caller>, space: &Space, port: u16) -> bool {
+pub(crate) fn may_open(app: &App, caller: Option<&Caller>, space: &Doc<Space>, port: u16) -> bool {
     let user = caller.filter(|caller| !caller.is_confined()).map(|caller| caller.user);
     let is_granted = match access::port_access(&app.replica, space, port) {
         PortAccess::Owner => false,
@@ -70,11 +71,28 @@ pub(crate) fn may_open(app: &App, caller: Option<&Caller>, space: &Space, port: 
         || caller.is_some_and(|caller| may_enter(app, caller, space))
 }
 
-/// Whether ports of one space may be forwarded to another: if it reaches that one, or if that one is
-/// shared with its principal.
-pub(crate) fn may_forward(app: &App, from: &Space, to: &Space) -> bool {
-    let is_shared = matches!(Principal::of(from), Principal::User(user) if to.is_shared_with(user));
-    reaches(from, to) || (is_shared && grants_hold(&app.replica, to))
+/// Whether ports of one space may be forwarded to another: if it may draw on that one, or if its principal may enter
+/// that one as a guest.
+pub(crate) fn may_forward(app: &App, from: &Doc<Space>, to: &Doc<Space>) -> bool {
+    let is_shared = to.is_shared_with(from.owner()) && grants_hold(&app.replica, to);
+    may_draw_on(from, to) || (is_shared && guest_obstacle(app, from, to).is_none())
+}
+
+/// Returns why a share of `to` with the owner of `from` allows no forward, if there is such a share.
+pub(super) fn guest_obstacle(
+    app: &App,
+    from: &Doc<Space>,
+    to: &Doc<Space>,
+) -> Option<&'static str> {
+    match Principal::of(from) {
+        _ if !to.is_shared_with(from.owner()) => None,
+        Principal::User(user) => {
+            guests::obstacle(&app.replica, to, user).map(guests::Obstacle::message)
+        }
+        Principal::Token(_) | Principal::Space(_) => Some(
+            "a space that others control gets no share of its owner: if you trust its users, run `knot space consent`",
+        ),
+    }
 }
 
 impl Rules {

@@ -193,13 +193,15 @@ pub async fn forward(
         return Err(Problem::new(Code::InvalidValue, "invalid port: expected 1 to 65535"));
     }
     if !may_forward(app, &space, &other) {
+        let obstacle = super::resolve::guest_obstacle(app, &space, &other);
         let (name, other) = (lookup.space_name(&space), lookup.space_name(&other));
-        return Err(Problem::new(
-            Code::Forbidden,
-            format!(
+        let detail = match obstacle {
+            Some(why) => format!("{name} cannot reach {other}, because {why}"),
+            None => format!(
                 "the owner of {name} may not use {other}: ask the owner of {other} to share it"
             ),
-        ));
+        };
+        return Err(Problem::new(Code::Forbidden, detail));
     }
     if !space.forwards.contains_key(&number.to_string()) && space.forwards.len() >= MAX_ENTRIES {
         return Err(too_many());

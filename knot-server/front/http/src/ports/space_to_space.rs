@@ -115,7 +115,10 @@ async fn open(app: &App, call: &AgentStream, port: u16) -> Result<Connection, (R
     let other = app.replica.get(to.space).ok_or_else(|| no("the other space was deleted"))?;
     let name = Lookup::new(app).space_name(&other);
     if !may_forward(app, &space, &other) {
-        let why = format!("{name} is no longer shared with this space's owner");
+        let why = match super::resolve::guest_obstacle(app, &space, &other) {
+            Some(why) => format!("{name} cannot be reached, because {why}"),
+            None => format!("{name} is no longer shared with this space's owner"),
+        };
         return Err((Refusal::Failed, why));
     }
     let next =

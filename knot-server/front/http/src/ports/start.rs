@@ -146,7 +146,7 @@ fn is_worth_a_start(status: &SpaceStatus, now: Timestamp) -> bool {
 
 /// Whether the space starts when this caller opens a port. With `start_on_connect`, it starts for
 /// its users, with `start_on_visit` for everyone.
-pub(super) async fn starts_for(app: &App, space: &Space, caller: Option<&Caller>) -> bool {
+pub(super) async fn starts_for(app: &App, space: &Doc<Space>, caller: Option<&Caller>) -> bool {
     let Some(template) = access::template(&app.replica, space).await else { return false };
     let uses = caller.is_some_and(|caller| may_enter(app, caller, space));
     template.start_on_visit || (template.start_on_connect && uses)

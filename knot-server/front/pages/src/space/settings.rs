@@ -40,6 +40,7 @@ pub(crate) async fn sharing(State(app): State<App>, visit: SpaceVisit) -> Respon
         permissions::check_space(&visit.visitor.caller, space, &visit.row.name, SpaceAction::Share);
     let offers = space.offers.keys().copied().filter(|user| space.is_offered_to(*user));
     let tab = SharingTab {
+        consent: crate::secrets::consent_banner(&app, &visit.visitor.caller, space),
         users: space.shared_with().map(named).collect(),
         offered_to: offers.map(named).collect(),
         ports,

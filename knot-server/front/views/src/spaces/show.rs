@@ -118,6 +118,8 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         },
         observed,
         enterable,
+        apart: space.is_apart(),
+        awaits_restart: status.is_some_and(|one| knot_facts::guests::awaits_restart(space, one)),
         cause,
         notices: cause::notices(space, status),
         since: since.map(|since| since.to_string()),

@@ -22,7 +22,8 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_lasting::{Message, Reply, with_header, without_header};
-use knot_server_rules::{review::Recorder, spaces::lasting::Right};
+use knot_server_rules::{review::Recorder, secrets::ssh_agent, spaces::lasting::Right};
+use knot_server_ssh::leads_to_agent;
 use knot_server_state::{
     access::{Caller, Feature},
     app::{AgentReader, AgentWriter, App, agent_stream::Session},
@@ -31,7 +32,7 @@ use tokio::{
     io::{AsyncWriteExt as _, copy, sink},
     time::timeout,
 };
-use tokio_util::io::StreamReader;
+use tokio_util::{io::StreamReader, sync::CancellationToken};
 use uuid::Uuid;
 
 use crate::api::{
@@ -80,12 +81,19 @@ impl Bridge {
             self.is_command().then(|| Recorder::lasting(&self.app, &self.caller, &self.space, id));
         let recorder = recorder.as_ref();
         let mut unwritten = Bytes::new();
+        // Cancelled once the stream turns out to lead to the caller's SSH agent.
+        let is_agent = CancellationToken::new();
+        let agent_refused = async {
+            is_agent.cancelled().await;
+            ssh_agent::refused(&self.app.replica, self.caller.user, self.space.id()).await
+        };
         let revoked = tokio::select! {
             biased;
             why = self.purpose().lost(&self.app, &self.caller, self.space.id()) => Some(why),
+            why = agent_refused => Some(why),
             _ = self.app.drained() => None,
             () = lost.cancelled() => None,
-            refusal = self.forth(&mut from_client, &mut writer, &mut unwritten, recorder) => refusal,
+            refusal = self.forth(&mut from_client, &mut writer, &mut unwritten, recorder, &is_agent) => refusal,
             _ = self.back(&mut reader, &mut client, recorder) => None,
         };
         if let (Some(why), Some(recorder)) = (revoked, recorder) {
@@ -124,6 +132,7 @@ impl Bridge {
         writer: &mut AgentWriter,
         unwritten: &mut Bytes,
         recorder: Option<&Recorder>,
+        is_agent: &CancellationToken,
     ) -> Option<&'static str> {
         let mut bytes = StreamReader::new(from_client.filter_map(|message| {
             future::ready(match message {
@@ -136,10 +145,16 @@ impl Bridge {
         loop {
             let read = timeout(IDLE_TIMEOUT, wire::read_raw(&mut bytes, MAX_AGENT_FRAME));
             let received = read.await.ok()?.ok()??;
-            let Some(checked) = self.check(&received, recorder) else {
+            let Some(checked) = self.check(&received, recorder, is_agent) else {
                 let is_given_up = matches!(Message::from_frame(&received), Ok(Message::Revoked(_)));
                 return Some(if is_given_up { GIVEN_UP } else { NOT_ALLOWED });
             };
+            if is_agent.is_cancelled()
+                && let Some(why) =
+                    ssh_agent::refusal(&self.app.replica, self.caller.user, self.space.id())
+            {
+                return Some(why);
+            }
             *unwritten = checked;
             // The last frames of an agent that no longer reads may still be on their way.
             is_writable = is_writable && writer.write_all_buf(unwritten).await.is_ok();
@@ -147,10 +162,18 @@ impl Bridge {
     }
 
     /// Returns what the agent gets for a frame of the client; `None` if the client may not send it.
-    fn check(&self, received: &Bytes, recorder: Option<&Recorder>) -> Option<Bytes> {
+    fn check(
+        &self,
+        received: &Bytes,
+        recorder: Option<&Recorder>,
+        is_agent: &CancellationToken,
+    ) -> Option<Bytes> {
         match (Message::from_frame(received).ok()?, recorder) {
             (Message::Open(open), _) => {
                 let open = self.right.admit(&self.caller, &self.space, self.from, *open)?;
+                if leads_to_agent(&open) {
+                    is_agent.cancel();
+                }
                 if let (Open::Exec(run), Some(recorder)) = (&open, recorder) {
                     recorder.begin(run);
                 }

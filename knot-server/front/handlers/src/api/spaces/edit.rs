@@ -14,6 +14,10 @@ handlers! {
     CHANGE_SPACE => edit { request_body = EditSpace, responses((status = 200, body = Space)) }
 
     /// Shares a space with a user, who can then see it, open terminals in it, start it and stop it.
+    ///
+    /// Until its owner consents, the space loses its owner's secrets, its secret parameters and the network of its owner's
+    /// other spaces. If it runs with any of these, the response has `awaits_restart`, and the user can enter it only
+    /// after its next start.
     SHARE_SPACE => share { request_body = ForUser, responses((status = 200, body = Space)) }
 
     /// Stops sharing a space with a user.
