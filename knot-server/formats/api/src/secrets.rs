@@ -124,7 +124,8 @@ pub struct EditSecret {
 pub enum ConsentState {
     /// It gets all whose scope it is in.
     Given,
-    /// It was created from a pull request or a bare commit, and gets a credential only for its clone.
+    /// It was created from a pull request, a bare commit or a repository that none of the owner's secrets names, and
+    /// gets a credential only for its clone.
     CloneOnly,
     /// It gets none: the owner has not consented, or a share or a transfer has ended the consent.
     Missing,

@@ -24,7 +24,10 @@ pub(crate) use self::scope::ever_given;
 pub use self::{
     repairs::remove_ended_consents,
     requests::answer,
-    scope::{Holder, Reach, admit_to_gate, in_scope, is_void, specificity, url_of},
+    scope::{
+        Holder, Reach, admit_to_gate, awaits_trust, in_scope, is_unknown_to, is_void, specificity,
+        url_of,
+    },
 };
 
 /// Maximum size of all variables of a space together, in bytes. With more, it might not start.
@@ -57,7 +60,7 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
     let mut grants = Grants::default();
     let mut size = 0;
     for secret in scope::of_space(replica, space) {
-        let is_granted = Reach::of(space, &secret) == Reach::Always;
+        let is_granted = Reach::of(replica, space, &secret) == Reach::Always;
         let text = || Some(open(keyring, &secret)?.expose_text()?.to_owned());
         match secret.secret_kind {
             // A later consent must work without a restart.
@@ -111,7 +114,7 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
 pub fn granted_values(keyring: &Keyring, space: &Space, kind: SecretKind) -> Vec<String> {
     let mut secrets = scope::of_space(keyring.replica(), space);
     secrets.retain(|secret| {
-        let reach = Reach::of(space, secret);
+        let reach = Reach::of(keyring.replica(), space, secret);
         secret.secret_kind == Some(kind)
             && (reach == Reach::Always || (reach, kind) == (Reach::ForClone, SecretKind::Token))
     });

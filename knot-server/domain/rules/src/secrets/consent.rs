@@ -2,12 +2,12 @@
 
 use knot_api::{ConsentState, SpaceConsent};
 use knot_core::{
-    model::{Consent, Ownership, Space},
+    model::{Consent, Ownership, Secret, Space},
     names::Purpose,
     replica::Doc,
     schema::Edit,
 };
-use knot_facts::secrets::{Reach, in_scope};
+use knot_facts::secrets::{Reach, awaits_trust, in_scope};
 use knot_input::repository::{self, Url};
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
@@ -81,7 +81,9 @@ async fn write(
     consent: Option<Consent>,
 ) -> Result<Doc<Space>, Problem> {
     let (id, given) = (space.id(), consent.is_some());
+    let trusted = space.repository.as_ref().filter(|_| given).map(|one| one.url.clone());
     let edit = app.edit(id, caller.author(), move |edit| {
+        edit.set_sparse(Space::trusted_repository, trusted.unwrap_or_default());
         edit.set(Space::consent, consent);
         if !given {
             // The consent may exist only on servers that are unreachable.
@@ -99,7 +101,7 @@ pub fn show(app: &App, caller: &Caller, space: &Space) -> SpaceConsent {
     if space.confined_to.is_some() {
         return SpaceConsent { state: ConsentState::Missing, secrets: Vec::new() };
     }
-    let state = match Reach::of_owner(space) {
+    let mut state = match Reach::of_owner(space) {
         Reach::Always => ConsentState::Given,
         Reach::ForClone => ConsentState::CloneOnly,
         Reach::Never => ConsentState::Missing,
@@ -110,7 +112,12 @@ pub fn show(app: &App, caller: &Caller, space: &Space) -> SpaceConsent {
     let url = space.repository.as_ref().and_then(|one| Url::parse(&one.url).ok());
     let mut secrets = in_scope(&app.replica, space.owner(), space.template, url.as_ref());
     let without = Space { consent: None, ..space.clone() };
-    secrets.retain(|secret| Reach::of(&without, secret) != Reach::Always);
+    secrets.retain(|secret| Reach::of(&app.replica, &without, secret) != Reach::Always);
+    let is_withheld = |secret: &Doc<Secret>| awaits_trust(&app.replica, space, secret);
+    if state == ConsentState::Given && secrets.iter().any(is_withheld) {
+        state = ConsentState::CloneOnly;
+        secrets.retain(is_withheld);
+    }
     let mut secrets: Vec<_> = secrets.iter().map(|secret| secret.name.clone()).collect();
     secrets.sort();
     SpaceConsent { state, secrets }

@@ -52,9 +52,11 @@ struct Asker<'a> {
 impl Asker<'_> {
     /// Returns the secrets of a kind that the space may use now, the best first.
     fn usable(&self, kind: SecretKind, is_cloning: bool) -> Vec<Doc<Secret>> {
-        let mut secrets = scope::of_space(self.keyring.replica(), self.space);
+        let replica = self.keyring.replica();
+        let mut secrets = scope::of_space(replica, self.space);
         secrets.retain(|secret| {
-            secret.secret_kind == Some(kind) && allows(Reach::of(self.space, secret), is_cloning)
+            secret.secret_kind == Some(kind)
+                && allows(Reach::of(replica, self.space, secret), is_cloning)
         });
         secrets
     }
@@ -124,6 +126,20 @@ impl Asker<'_> {
         all.find(|named| lower(named).is_some_and(|named| named.same_repository(&wanted))).cloned()
     }
 
+    /// Returns whether only the owner's consent to the space's repository is missing for a credential.
+    fn awaits_trust(&self, kind: SecretKind, url: Option<&Url>) -> bool {
+        let replica = self.keyring.replica();
+        let fits = |secret: &Secret| {
+            kind != SecretKind::Token
+                || url.is_some_and(|url| scope::specificity(secret, url).is_some())
+        };
+        scope::of_space(replica, self.space).iter().any(|secret| {
+            secret.secret_kind == Some(kind)
+                && fits(secret)
+                && scope::awaits_trust(replica, self.space, secret)
+        })
+    }
+
     /// Returns what the owner must do to get a credential. It does not show which secrets exist.
     fn remedy(&self, kind: SecretKind, url: Option<&Url>, is_cloning: bool) -> String {
         if self.space.confined_to.is_some() && !allows(Reach::of_owner(self.space), is_cloning) {
@@ -143,7 +159,7 @@ impl Asker<'_> {
             return "a confined space gets only the secrets that its token lists; the owner can create a token \
                     with `--repo URL` or with `--secret NAME`"
                 .to_owned();
-        } else if !allows(Reach::of_owner(self.space), is_cloning) {
+        } else if !allows(Reach::of_owner(self.space), is_cloning) || self.awaits_trust(kind, url) {
             return format!(
                 "this space may not use its owner's secrets; the owner can choose Allow secrets on \
                  the space's page, or run `knot space consent {}`",

@@ -1,6 +1,6 @@
 //! Decides which secrets a space may use: by their scopes, their bases, and its owner's consent.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use knot_core::{
     id::Id,
@@ -45,8 +45,9 @@ pub enum Reach {
 
 impl Reach {
     /// Returns when a space may use a secret of its owner or its template.
-    pub fn of(space: &Space, secret: &Secret) -> Self {
+    pub fn of(replica: &Replica, space: &Space, secret: &Secret) -> Self {
         match Self::of_owner(space) {
+            Self::Always if awaits_trust(replica, space, secret) => Self::ForClone,
             reach if secret.owner.is_some() || reach == Self::Always => reach,
             // All users of a template may use its deploy keys, but a stranger's code may not.
             _ if has_foreign_ref(space) => Self::ForClone,
@@ -65,6 +66,35 @@ impl Reach {
             None => Self::Never,
         }
     }
+}
+
+/// Returns whether a space has a repository that is unknown to a secret, and that its owner has not consented to. The
+/// list of a confined token needs no consent.
+pub fn awaits_trust(replica: &Replica, space: &Space, secret: &Secret) -> bool {
+    space.confined_to.is_none()
+        && space.repository.as_ref().is_some_and(|one| one.url != space.trusted_repository)
+        && url_of(space).is_some_and(|url| is_unknown_to(replica, secret, space.template, &url))
+}
+
+/// Returns whether only `*` connects a user's secret with a repository, which may thus be any stranger's.
+///
+/// A prefix in the scope of any of the user's secrets makes a repository known, and so does one of a deploy key. If the
+/// secret is for the template, a prefix in the template's `repositories` does too.
+pub fn is_unknown_to(
+    replica: &Replica,
+    secret: &Secret,
+    template: Id<Template>,
+    url: &Url,
+) -> bool {
+    let Some(owner) = secret.owner else { return false };
+    let is_listed = secret.templates.contains(&template)
+        && replica
+            .get(template)
+            .is_some_and(|one| longest_prefix(&one.repositories, url).is_some());
+    let names_it = |secret: &Secret| specificity(secret, url).is_some();
+    !is_listed
+        && !names_it(secret)
+        && !in_scope(replica, owner, template, Some(url)).iter().any(|other| names_it(other))
 }
 
 fn has_foreign_ref(space: &Space) -> bool {
@@ -169,7 +199,11 @@ pub fn url_of(space: &Space) -> Option<Url> {
 /// Returns the length of the longest prefix in a secret's scope that covers an address. `*` is no
 /// such prefix.
 pub fn specificity(secret: &Secret, url: &Url) -> Option<usize> {
-    let prefixes = secret.repositories.iter().filter_map(|prefix| Prefix::parse(prefix).ok());
+    longest_prefix(&secret.repositories, url)
+}
+
+fn longest_prefix(prefixes: &BTreeSet<String>, url: &Url) -> Option<usize> {
+    let prefixes = prefixes.iter().filter_map(|prefix| Prefix::parse(prefix).ok());
     let covering = prefixes.filter(|prefix| prefix.covers(url));
     covering.map(|prefix| prefix.specificity()).filter(|length| *length > 0).max()
 }
