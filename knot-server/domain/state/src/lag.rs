@@ -152,7 +152,7 @@ fn kinds_of(what: &str) -> &'static [Kind] {
         "secret" => &[model::Secret::KIND],
         "group" => &[model::Group::KIND],
         "role" => &[model::Role::KIND],
-        "server" => &[Server::KIND],
+        "server" | "invitation" => &[Server::KIND],
         "identity provider" | "token" => &[model::Provider::KIND],
         "channel" => &[model::Notifications::KIND],
         "element of the host policy" => &[model::HostPolicy::KIND],

@@ -168,7 +168,7 @@ fn row(app: &App, caller: &Caller, bin: &Bin<'_>, entry: ActivityEntry) -> Activ
 /// Returns the path of an object's page, if the caller can open it.
 fn path(app: &App, caller: &Caller, object: &ActivityObject) -> Option<String> {
     match &*object.kind {
-        "space" => {
+        "space" | "original" | "target" => {
             let space = app.replica.get::<Space>(object.id.parse().ok()?)?;
             may_see(caller, &space).then(|| format!("/spaces/{}", space.id()))
         }
@@ -176,7 +176,7 @@ fn path(app: &App, caller: &Caller, object: &ActivityObject) -> Option<String> {
             let template = app.replica.get::<model::Template>(object.id.parse().ok()?)?;
             Some(format!("/templates/{}", template.id()))
         }
-        "user" if caller.may(Permission::Users) => {
+        "user" | "recipient" if caller.may(Permission::Users) => {
             let user = app.replica.get::<User>(object.id.parse().ok()?)?;
             Some(format!("/users/{}", user.id()))
         }

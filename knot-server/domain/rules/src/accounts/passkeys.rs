@@ -15,6 +15,7 @@ use knot_core::{
     model::{self, User},
     replica::{Committed, Doc, EditError, Replica},
 };
+use knot_server_monitoring::activity::notes::{note, object};
 use knot_server_state::{
     access::{Caller, lookup::own_account},
     app::App,
@@ -261,9 +262,8 @@ pub async fn remove(
     user: &Doc<User>,
     id: String,
 ) -> Result<Committed<User>, Problem> {
-    if !user.passkeys.contains_key(&id) {
-        return Err(Problem::not_found("passkey", &id));
-    }
+    let passkey = user.passkeys.get(&id).ok_or_else(|| Problem::not_found("passkey", &id))?;
+    note(|notes| notes.about.push(object("passkey", id.clone(), &passkey.label)));
     let edit = app.replica.edit(user.id(), caller.author(), move |edit| {
         edit.remove_entry(User::passkeys, &id);
         Ok::<_, EditError>(())

@@ -13,6 +13,7 @@ use knot_core::{
     schema::Edit,
 };
 use knot_facts::guests;
+use knot_server_monitoring::activity::notes::note_document;
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -238,6 +239,7 @@ pub async fn share(
     }
     check_template(app, &space, &user).await?;
     let id = user.id();
+    note_document(&app.replica, "recipient", id);
     let insert = move |edit: &mut Edit<'_, Space>| {
         let ownership = edit.ownership;
         if !edit.is_shared_with(id) {
@@ -277,6 +279,7 @@ pub async fn unshare(
 ) -> Result<Committed<Space>, Problem> {
     let space = to_change(app, caller, key, SpaceAction::Share)?;
     let id = find_user_id(app, user)?;
+    note_document(&app.replica, "recipient", id);
     let remove = move |edit: &mut Edit<'_, Space>| {
         // A consent that a share has ended must not return: the guest may have left a program behind.
         if edit.consent.is_some() && edit.valid_consent().is_none() {

@@ -13,6 +13,7 @@ use knot_core::{
 };
 use knot_facts::{expiry, resolved_template};
 use knot_input::repository::Url;
+use knot_server_monitoring::activity::notes::note_document;
 use knot_server_state::{
     access::{
         Caller, Lookup, check_isolation, confinement,
@@ -93,6 +94,9 @@ pub(super) async fn create_with(
     origin: Option<&Doc<Space>>,
 ) -> Result<Created, Problem> {
     permissions::check(caller, Action::CreateSpace)?;
+    if let Some(origin) = origin {
+        note_document(&app.replica, "original", origin.id());
+    }
     let asked = wanted.repository.take();
     let source = asked.as_ref().map(source_of).transpose()?;
     // First files already have a checkout, whose directory follows from its address.

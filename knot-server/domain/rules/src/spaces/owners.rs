@@ -20,6 +20,7 @@ use knot_facts::{
     secrets::{Holder, parameters},
 };
 use knot_rights::grants_hold;
+use knot_server_monitoring::activity::notes::note_document;
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -55,6 +56,7 @@ pub async fn offer(
         return Err(Problem::new(Code::InvalidValue, detail).of_field("user"));
     }
     let to = user.id();
+    note_document(&app.replica, "recipient", to);
     let insert = move |edit: &mut Edit<'_, Space>| {
         let ownership = edit.ownership;
         edit.put(Space::offers, &to, ownership);

@@ -9,6 +9,7 @@ use knot_core::{
     replica::Committed,
 };
 use knot_facts::servers::share_engine;
+use knot_server_monitoring::activity::notes::note_document;
 use knot_server_state::{
     access::{Caller, check_isolation, permissions::SpaceAction},
     app::{App, Reachability, cluster::server_name},
@@ -32,6 +33,7 @@ pub async fn move_to(
     let space = to_change(app, caller, key, SpaceAction::Relocate)?;
     let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     let (home, to) = (space.placement.server, place::check_home(app, &server, &template)?);
+    note_document(&app.replica, "server", to.document());
     check_isolation(app, caller, space.template, to)?;
     if to != home {
         check_can_restart(app, &space, to).await?;

@@ -177,13 +177,14 @@ impl ActivityEntry {
     }
 
     fn object(&self, kind: &str) -> Option<&ActivityObject> {
-        let mut objects = self.objects.iter();
         if kind == "owner" {
             let is_sender = |id: &str| self.user.as_ref().is_some_and(|user| user.id == id);
-            return objects.rfind(|object| object.kind == "user" && !is_sender(&object.id));
+            // If the phrase names another user, that one comes first.
+            let others = usize::from(self.phrase().contains("{user}"));
+            return self.of_kind("user").skip(others).filter(|user| !is_sender(&user.id)).last();
         }
         // In entries of 0.4.0, commands on a server name objects without their kind.
-        self.of_kind(kind).next().or_else(|| objects.find(|object| object.kind.is_empty()))
+        self.of_kind(kind).next().or_else(|| self.of_kind("").next())
     }
 }
 
@@ -246,6 +247,7 @@ mod tests {
             ("remove-key", &[bert], "bert removed SSH key"),
             ("remove-key", &[("key", "a"), anna], "bert removed SSH key a of anna"),
             ("add-key", &[bert, ("key", "a"), ("key", "b")], "bert added SSH key a, b"),
+            ("add-port-user", &[web, anna], "bert shared port of space web with anna"),
             ("share-space", &[web], "bert shared space web"),
             ("share-space", &[web, ("recipient", "cara")], "bert shared space web with cara"),
             ("copy-space", &[web, ("original", "app")], "bert copied space app to web"),

@@ -15,7 +15,7 @@ routes! {
             action("create-space", "create space {space} of {owner}"),
             for_confined();
         COPY_SPACE = Post "/spaces/{space}/copy",
-            action("copy-space", "copy space {space} of {owner}"),
+            action("copy-space", "copy space[ {original} to] {space} of {owner}"),
             for_confined(),
             describe(&[("space", "The original's name or id.")]);
         GET_SPACE = Get "/spaces/{space}", for_confined();
@@ -45,9 +45,9 @@ routes! {
         REQUEST_BACKUP = Post "/spaces/{space}/backups",
             action("request-backup", "request a backup of space {space} of {owner}");
         RESTORE_BACKUP = Post "/spaces/{space}/backups/{backup}/restore",
-            action("restore-backup", "restore a backup of space {space} of {owner}");
+            action("restore-backup", "restore backup {backup} of space[ {original} as] {space} of {owner}");
         LIST_BACKUP_FILES = Get "/spaces/{space}/backups/{backup}/directory",
-            action("open-backup", "open a backup of space {space} of {owner}");
+            action("open-backup", "open backup {backup} of space {space} of {owner}");
         DOWNLOAD_BACKUP_FILE = Get "/spaces/{space}/backups/{backup}/file",
             logged_as(LIST_BACKUP_FILES.route);
         RESTORE_COPY = Post "/spaces/{space}/restore-copy",
@@ -64,9 +64,9 @@ routes! {
         CHANGE_SPACE = Patch "/spaces/{space}",
             action("change-space", "change space {space} of {owner}");
         SHARE_SPACE = Post "/spaces/{space}/shares",
-            action("share-space", "share space {space} of {owner}");
+            action("share-space", "share space {space} of {owner}[ with {recipient}]");
         UNSHARE_SPACE = Post "/spaces/{space}/unshare",
-            action("unshare-space", "unshare space {space} of {owner}"),
+            action("unshare-space", "unshare space {space} of {owner}[ from {recipient}]"),
             needs(Need::Removal);
         EXTEND_SPACE = Post "/spaces/{space}/extend",
             action("extend-space", "extend the time of space {space} of {owner}"),
@@ -79,9 +79,9 @@ routes! {
             action("set-parameters", "set the parameters of space {space} of {owner}");
         PREVIEW_RECOVERY = Get "/spaces/{space}/recover";
         RECOVER_SPACE = Post "/spaces/{space}/recover",
-            action("recover-space", "recover space {space} of {owner}");
+            action("recover-space", "recover space {space} of {owner}[ on server {server}]");
         MOVE_SPACE = Post "/spaces/{space}/move",
-            action("move-space", "move space {space} of {owner}");
+            action("move-space", "move space {space} of {owner}[ to server {server}]");
         RESOLVE_SPACE = Post "/spaces/{space}/resolve",
             action("resolve-space", "resolve a conflict of space {space} of {owner}");
         POSTPONE_STOP = Post "/spaces/{space}/postpone",
@@ -107,7 +107,7 @@ routes! {
             action("open-ssh-channel", "open an SSH channel to space {space} of {owner}");
         LIST_OFFERS = Get "/me/offers" => Offers { offers: Offer } by ["name", "space"];
         OFFER_SPACE = Post "/spaces/{space}/transfer",
-            action("offer-space", "offer space {space} of {owner}");
+            action("offer-space", "offer space {space} of {owner}[ to {recipient}]");
         WITHDRAW_SPACE = Delete "/spaces/{space}/transfer/{user}",
             action("withdraw-space", "withdraw the offer of space {space} to {user}");
         ACCEPT_SPACE = Post "/spaces/{space}/accept",
@@ -148,13 +148,13 @@ routes! {
         REMOVE_PORT_USER = Delete "/spaces/{space}/ports/{port}/users/{user}",
             action("remove-port-user", "remove {user} from port {port} of space {space} of {owner}");
         SET_FORWARD = Put "/spaces/{space}/forwards/{port}",
-            action("set-forward", "set the forward on port {port} of space {space} of {owner}"),
+            action("set-forward", "set the forward on port {port} of space {space} of {owner}[ to space {target}]"),
             describe(&[("port", "The local port, on the space's loopback address.")]);
         REMOVE_FORWARD = Delete "/spaces/{space}/forwards/{port}",
             action("remove-forward", "remove the forward on port {port} of space {space} of {owner}"),
             describe(&[("port", "The local port.")]);
         CONNECT_TO_PORT = Get "/spaces/{space}/connect",
-            action("connect-to-port", "connect to a port of space {space} of {owner}"),
+            action("connect-to-port", "connect to space {space} of {owner}[ on port {port}]"),
             for_confined();
         LASTING_CONNECTION = Get "/spaces/{space}/lasting/connect",
             logged_as(CONNECT_TO_PORT.route),

@@ -12,6 +12,7 @@ use knot_server_http::http::{
     extract::PathParam,
     list::ListQuery,
 };
+use knot_server_monitoring::activity::notes::note_name;
 use knot_server_rules::accounts::keys::{add_authority, check_authorities, remove_authority};
 use knot_server_state::{
     access::{
@@ -67,6 +68,7 @@ async fn add(
         // Lines of `authorized_keys` mark authorities. Here, every key is one.
         key.authority = false;
         token.extend(&add_authority(&app, &caller, key.line(), &key.fingerprint()).await?.token());
+        note_name("key", &key.fingerprint());
         last = Some(show(&key, &Restriction::default()));
     }
     Ok(caller.answer((StatusCode::CREATED, Json(last.ok_or_else(Problem::internal)?)), &token))
@@ -81,6 +83,7 @@ async fn remove(
     let authorities = app.replica.list::<Authority>();
     let lines = authorities.iter().map(|authority| authority.line.as_str());
     let fingerprint = keys::find(lines, &key)?.fingerprint();
+    note_name("key", &fingerprint);
     let id = remove_authority(&app, &caller, &fingerprint).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &tombstone_token(id.into())))
 }

@@ -12,6 +12,7 @@ use knot_server_http::http::{
     extract::PathParam,
     list::ListQuery,
 };
+use knot_server_monitoring::activity::notes::note_name;
 use knot_server_rules::accounts::keys;
 use knot_server_ssh::{self as ssh, keys::AuthorizedKey};
 use knot_server_state::{
@@ -66,6 +67,7 @@ async fn add(
     for key in all {
         let (restriction, committed) =
             keys::add(&app, &caller, key.line(), key.fingerprint(), &wanted).await?;
+        note_name("key", &key.fingerprint());
         last = Some((show(&key, &restriction), committed));
     }
     let (shown, committed) = last.ok_or_else(Problem::internal)?;
@@ -89,6 +91,7 @@ pub(super) async fn remove_from(
     key: &str,
 ) -> Result<WithToken<StatusCode>, Problem> {
     let fingerprint = find(user.valid_keys().map(|key| key.line.as_str()), key)?.fingerprint();
+    note_name("key", &fingerprint);
     let committed = keys::remove(app, caller, user, fingerprint).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &committed.token()))
 }

@@ -13,7 +13,7 @@ use axum::{
     response::Response,
 };
 use knot_core::{clock::Timestamp, id::Id, model::Space};
-use knot_server_monitoring::activity::notes::note_entry;
+use knot_server_monitoring::activity::notes::{note_entry, note_name};
 use knot_server_state::{
     access::{Caller, Lookup, may_enter},
     app::{App, PortSettings, ports::address},
@@ -165,6 +165,7 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
     })?;
     if resolved.space.owner() != caller.user {
         note_entry(resolved.space.id(), &Lookup::new(app).space_name(&resolved.space));
+        note_name("port", &resolved.port.number.to_string());
     }
     tracing::info!(user = %caller.user, space = %resolved.space.id(), port = resolved.port.number, "port opened");
     let prefix = target.prefix.as_deref().unwrap_or_default();

@@ -6,6 +6,7 @@ use knot_core::{
     names::Purpose,
     replica::{Committed, Doc},
 };
+use knot_server_monitoring::activity::notes::{note_document, note_name};
 use knot_server_rules::spaces::{change, confined};
 use knot_server_state::{
     access::{
@@ -189,6 +190,7 @@ pub async fn forward(
     let space = lookup.find_for(caller, key, SpaceAction::Forward)?;
     confined::check_free(app, &space, "let it reach another space")?;
     let other = lookup.find(caller, &wanted.space, Purpose::Using)?;
+    note_document(&app.replica, "target", other.id());
     if wanted.port == 0 {
         return Err(Problem::new(Code::InvalidValue, "invalid port: expected 1 to 65535"));
     }
@@ -236,6 +238,7 @@ pub async fn find_space(
     port: u16,
     udp: bool,
 ) -> Result<Doc<Space>, Problem> {
+    note_name("port", &port.to_string());
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     app.refuse_if_draining()?;
     let rules = Rules::of(&app.replica, &space).await.map_err(disabled)?;

@@ -11,6 +11,7 @@ use axum::{
 use knot_api::{AddPasskey, PasskeyOptions};
 use knot_core::replica::CausalityToken;
 use knot_server_http::http::{body::Body, causality::WithToken, extract::PathParam};
+use knot_server_monitoring::activity::notes::{note, object};
 use knot_server_rules::accounts::{passkeys, sealed_cookie::SealedCookie};
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 use knot_server_views::users::credentials::show_passkey;
@@ -54,6 +55,7 @@ async fn add(
 ) -> Result<WithToken<(StatusCode, Json<knot_api::Passkey>)>, Problem> {
     let state = COOKIE.read(&app, &headers);
     let (id, passkey, committed) = passkeys::add(&app, &caller, wanted, state).await?;
+    note(|notes| notes.about.push(object("passkey", id.clone(), &passkey.label)));
     Ok(caller.answer((StatusCode::CREATED, Json(show_passkey(&id, &passkey))), &committed.token()))
 }
 

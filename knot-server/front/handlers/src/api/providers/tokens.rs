@@ -3,6 +3,7 @@
 use axum::{Json, extract::State, http::StatusCode};
 use knot_api::{AddScimToken, AddedScimToken};
 use knot_server_http::http::{body::Body, causality::WithToken, extract::PathParam};
+use knot_server_monitoring::activity::notes::note_name;
 use knot_server_rules::accounts::providers::{self, SCIM_PATH};
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
@@ -26,7 +27,8 @@ async fn add(
     PathParam(provider): PathParam,
     Body(AddScimToken { label }): Body<AddScimToken>,
 ) -> Result<WithToken<(StatusCode, Json<AddedScimToken>)>, Problem> {
-    let (secret, committed) = providers::add_token(&app, &caller, &provider, label).await?;
+    let (secret, committed) = providers::add_token(&app, &caller, &provider, label.clone()).await?;
+    note_name("label", &label);
     let added = AddedScimToken { secret, scim_url: format!("{}{}", app.address(), SCIM_PATH) };
     Ok(caller.answer((StatusCode::CREATED, Json(added)), &committed.token()))
 }

@@ -8,6 +8,7 @@ use knot_server_http::http::{
     causality::{WithToken, document_token},
     extract::{PathParam, QueryParams},
 };
+use knot_server_monitoring::activity::notes::note_document;
 use knot_server_rules::spaces::{nodes, recover, to_change};
 use knot_server_state::{
     access::{Caller, permissions::SpaceAction},
@@ -77,6 +78,9 @@ async fn recover(
     Body(request): Body<RecoverSpace>,
 ) -> SpaceResult {
     let committed = recover::recover(&app, &caller, &key, &request).await?;
+    if let Some(space) = app.replica.get(committed.id) {
+        note_document(&app.replica, "server", space.placement.server.document());
+    }
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
