@@ -69,8 +69,8 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Sign in to a server, and store an API token for it
     Login(login::Login),
-    /// Delete the stored token and the keys of `knot ssh`; the token itself stays valid
-    Logout,
+    /// Revoke the token of `knot login`, and delete it and the keys of `knot ssh` from this computer
+    Logout(login::Logout),
     /// Show the user that is signed in, and the server
     Whoami,
     /// Change your password; this ends all other sessions and API tokens

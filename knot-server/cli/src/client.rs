@@ -178,6 +178,11 @@ impl Client {
         self.shared.endpoints.borrow().current().map(Address::base).unwrap_or_default().to_owned()
     }
 
+    /// Returns the addresses of all known servers, in the order in which to try them.
+    pub(crate) fn addresses(&self) -> Vec<Address> {
+        self.shared.endpoints.borrow().order()
+    }
+
     /// Returns whether another server has responded since the last call.
     pub(crate) fn take_failover(&self) -> bool {
         self.shared.failed_over.replace(false)

@@ -1,6 +1,6 @@
 //! The config file, which stores the server's address and API tokens between commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -78,6 +78,9 @@ pub(crate) struct Config {
     /// cluster.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) tokens: BTreeMap<String, String>,
+    /// The URLs whose tokens the user has supplied. Other programs may use these too, so `knot logout` revokes none.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) supplied: BTreeSet<String>,
     /// Fields that another version of the program wrote.
     #[serde(flatten)]
     other: toml::Table,

@@ -1,15 +1,16 @@
 //! Opens lasting streams to the agents of spaces, and resumes them through any server.
 //!
 //! A task of its own keeps each stream, until both ends are done with it. So a program must call [`Lasting::close`]
-//! before it exits, or the agent waits for its return.
+//! before it exits, or the agent waits for its return. [`orphans`] covers a program that cannot.
 
 mod dialer;
 mod history;
 mod link;
+pub(crate) mod orphans;
 mod patience;
 mod way;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
 use std::future::pending;
 use std::io::{self, IsTerminal as _};
@@ -30,6 +31,7 @@ use uuid::Uuid;
 use self::dialer::Dialer;
 pub(crate) use self::history::History;
 use self::link::Linked;
+use self::orphans::Orphans;
 pub(crate) use self::patience::Reconnect;
 use self::way::Ways;
 use crate::client::Client;
@@ -60,6 +62,8 @@ struct Shared {
     streams: RefCell<HashMap<Uuid, Stream>>,
     /// The tasks that keep them.
     tasks: TaskTracker,
+    /// Exists from the first stream on, unless its process cannot start.
+    orphans: OnceCell<Option<Orphans>>,
 }
 
 /// A new stream. Dropping both halves closes it.
@@ -68,6 +72,12 @@ pub(crate) struct Opened {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
     pub(crate) history: Arc<History>,
+}
+
+impl Shared {
+    fn orphans(&self) -> Option<&Orphans> {
+        self.orphans.get()?.as_ref()
+    }
 }
 
 impl Lasting {
@@ -88,6 +98,7 @@ impl Lasting {
             ways: Ways::default(),
             streams: RefCell::default(),
             tasks,
+            orphans: OnceCell::new(),
         })))
     }
 
@@ -116,6 +127,10 @@ impl Lasting {
         // A name can change before a resume.
         let space = space_id.as_deref().unwrap_or(space);
         self.client().discover_servers_if_due();
+        // Before the purpose is sent, so that nothing runs unnoted.
+        if let Some(orphans) = self.0.orphans.get_or_init(|| Orphans::start().ok()) {
+            orphans.begun(self.client(), id, entry, space, query);
+        }
         let (stream, reader, writer) = Stream::client(open, &self.0.budget);
         let key = Uuid::new_v4();
         self.0.streams.borrow_mut().insert(key, stream.clone());
@@ -125,6 +140,9 @@ impl Lasting {
         self.0.tasks.spawn_local(async move {
             keep(&kept, link, shared.patience, |attempt| Box::pin(dialer.dial(attempt))).await;
             shared.streams.borrow_mut().remove(&key);
+            if let Some(orphans) = shared.orphans() {
+                orphans.over(id);
+            }
         });
         Ok(Opened { stream, reader, writer, history })
     }
@@ -143,7 +161,12 @@ impl Lasting {
             never = self.report_waiting() => never,
         };
         match outcome {
-            Ok(Ok(_)) => self.close_within(FLUSH_TIMEOUT).await,
+            Ok(Ok(_)) => {
+                if let Some(orphans) = self.0.orphans() {
+                    orphans.finished();
+                }
+                self.close_within(FLUSH_TIMEOUT).await;
+            }
             _ => self.close().await,
         }
         outcome.map_err(termination::die)?

@@ -105,6 +105,9 @@ pub use text::plain_table;
 
 /// Runs the command that the program's arguments name, and returns its exit code.
 pub fn main() -> ExitCode {
+    if lasting::orphans::serve_if_asked() {
+        return ExitCode::SUCCESS;
+    }
     inside::hand_over();
     let arguments = match arguments::parse(std::env::args_os()) {
         Parsed::Run(arguments) => arguments,
@@ -153,7 +156,7 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
 async fn dispatch(context: &Context, command: Command) -> Result<u8, Failure> {
     let result = match command {
         Command::Login(login) => login::sign_in(context, login).await,
-        Command::Logout => login::sign_out(context),
+        Command::Logout(logout) => login::sign_out(context, logout).await,
         Command::Whoami => listings::whoami(context).await,
         Command::Password => password::change(context).await,
         Command::Session(sessions) => sessions::run(context, sessions).await,

@@ -41,6 +41,13 @@ pub(crate) struct Login {
     browser: bool,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct Logout {
+    /// Only remove the API token from this computer, and leave it valid
+    #[arg(long)]
+    keep_token: bool,
+}
+
 /// Signs in and stores the API token. With `--token`, checks that token instead of requesting one.
 pub(crate) async fn sign_in(context: &Context, login: Login) -> Result<(), Failure> {
     let address = match &login.server {
@@ -63,7 +70,7 @@ pub(crate) async fn sign_in(context: &Context, login: Login) -> Result<(), Failu
     };
     let mut config = context.config.clone();
     config.url = Some(address.to_string());
-    store(context, config, &address, token).await?;
+    store(context, config, &address, token, context.given_token.is_some()).await?;
     for name in ["KNOT_URL", "KNOT_TOKEN"] {
         if variable(name).is_some() {
             eprintln!("knot: note: {name} is set, and overrides the stored value");
@@ -83,36 +90,57 @@ pub(crate) fn warn_if_exposed(address: &Address) {
 }
 
 /// Adds an API token for a server to the config file, and writes it. Then asks the server for the
-/// others of its cluster.
+/// others of its cluster. `is_supplied` says that no sign-in of this program has created the token.
 pub(crate) async fn store(
     context: &Context,
     mut config: Config,
     address: &Address,
     token: String,
+    is_supplied: bool,
 ) -> Result<(), Failure> {
+    config.supplied.retain(|url| *url != address.to_string());
+    config.supplied.extend(is_supplied.then(|| address.to_string()));
     config.tokens.insert(address.to_string(), token.clone());
     config.store(context.config_dir.as_ref())?;
     context.client_of(vec![address.clone()], Some(token))?.discover_servers().await;
     Ok(())
 }
 
-/// Deletes the stored token. The token itself stays valid.
-pub(crate) fn sign_out(context: &Context) -> Result<(), Failure> {
-    let address = context.address()?.to_string();
-    let mut config = context.config.clone();
-    let token = config.tokens.remove(&address);
-    let was_signed_in = token.is_some();
-    if was_signed_in {
+/// Deletes the stored token, after it has revoked one that `knot login` has created.
+pub(crate) async fn sign_out(context: &Context, logout: Logout) -> Result<(), Failure> {
+    let address = context.address()?;
+    let (url, mut config) = (address.to_string(), context.config.clone());
+    let (token, is_supplied) = (config.tokens.remove(&url), config.supplied.remove(&url));
+    let mut is_revoked = false;
+    if let Some(token) = &token {
+        if !is_supplied && !logout.keep_token {
+            is_revoked = revoke(&context.client_of(vec![address], Some(token.clone()))?).await?;
+        }
         config.store(context.config_dir.as_ref())?;
-        Endpoints::new(Vec::new(), token.as_deref(), context.config_dir.clone(), false).clear();
+        Endpoints::new(Vec::new(), Some(token), context.config_dir.clone(), false).clear();
     }
     context.config_dir.as_ref().map_or(Ok(()), super::ssh::delete_keys)?;
-    context.output.show(&json!({ "url": address, "signed_out": was_signed_in }), |_| {
-        match was_signed_in {
-            true => format!("Signed out of {address}; the token itself stays valid\n"),
-            false => format!("Not signed in to {address}\n"),
-        }
+    let result = json!({ "url": url, "signed_out": token.is_some(), "revoked": is_revoked });
+    context.output.show(&result, |_| match token {
+        Some(_) if is_revoked => format!("Signed out of {url}; the token is no longer valid\n"),
+        Some(_) => format!("Signed out of {url}; the token itself stays valid\n"),
+        None => format!("Not signed in to {url}\n"),
     })
+}
+
+/// Deletes the token of a client. Returns `false` for one that may not do that, and so comes from no sign-in.
+async fn revoke(client: &Client) -> Result<bool, Failure> {
+    match client.delete(&routes::DELETE_MY_TOKEN.at([knot_api::CURRENT_TOKEN])).await {
+        Ok(()) => Ok(true),
+        Err(failure) if failure.has_code("unauthenticated") => Ok(true),
+        Err(failure) if failure.has_code("forbidden") => Ok(false),
+        Err(failure) => {
+            eprintln!(
+                "knot: you are still signed in, because the token was not revoked: try again, or add --keep-token"
+            );
+            Err(failure)
+        }
+    }
 }
 
 async fn with_token(

@@ -28,7 +28,7 @@ pub(crate) async fn change(context: &Context) -> Result<(), Failure> {
     let (_, token) = signed_in.inspect_err(|_| {
         eprintln!("knot: the password was changed, but this program is no longer signed in");
     })?;
-    login::store(context, context.config.clone(), &address, token).await?;
+    login::store(context, context.config.clone(), &address, token, false).await?;
     if variable("KNOT_TOKEN").is_some() {
         eprintln!("knot: note: the token in KNOT_TOKEN is void: unset it to use the new one");
     }

@@ -181,6 +181,15 @@ fn a_command_that_cannot_continue_says_why() {
 }
 
 #[test]
+fn the_stream_of_a_killed_knot_ends_at_once() {
+    let mut scene = Scene::start(&[Step::Carry, Step::Carry], &[]);
+    scene.child.kill().unwrap();
+    scene.child.wait().unwrap();
+    eventually("the agent to learn of it", || scene.command.is_finished().then_some(()));
+    assert!(scene.steps.lock().is_empty());
+}
+
+#[test]
 fn a_hangup_closes_the_stream_and_then_ends_knot() {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();

@@ -85,11 +85,38 @@ fn signing_in_stores_a_private_token_that_later_commands_use() {
     let mut logout = knot(&server, &["logout"]);
     logout.env_remove("KNOT_TOKEN").env_remove("KNOT_URL");
     assert_eq!(run(logout).0, 0);
+    assert_eq!(server.requests().last().unwrap(), "DELETE /me/tokens/current");
     let mut whoami = knot(&server, &["whoami"]);
     whoami.env_remove("KNOT_TOKEN").env_remove("KNOT_URL");
     let (status, _, errors) = run(whoami);
     assert_eq!(status, 3);
     assert!(errors.starts_with("knot: not signed in to http://"), "{errors}");
+}
+
+#[test]
+fn signing_out_fails_unless_it_revokes_the_token_or_need_not() {
+    let server = TestServer::start(Script::default());
+    let (config, address) = (tempfile::tempdir().unwrap(), server.address.clone());
+    let with = |server: &TestServer, arguments: &[&str]| {
+        let mut command = knot(server, arguments);
+        command
+            .env_remove("KNOT_TOKEN")
+            .env_remove("KNOT_URL")
+            .env("XDG_CONFIG_HOME", config.path());
+        command
+    };
+    assert_eq!(run(with(&server, &["login", &address, "--token", TOKEN])).0, 0);
+    assert!(run(with(&server, &["logout"])).1.contains("stays valid"));
+    assert!(!server.requests().iter().any(|request| request.starts_with("DELETE")));
+
+    let login = with(&server, &["login", &address, "--user", "anna", "--password-stdin"]);
+    assert_eq!(run_with_input(login, "pass word\n").0, 0);
+    let [strict, forced] =
+        [&["logout"][..], &["logout", "--keep-token"]].map(|words| with(&server, words));
+    drop(server);
+    let (status, _, errors) = run(strict);
+    assert!(status != 0 && errors.contains("still signed in"), "{errors}");
+    assert!(run(forced).1.starts_with("Signed out"));
 }
 
 #[test]

@@ -37,6 +37,9 @@ pub struct SignedIn {
     pub temporary: bool,
 }
 
+/// Stands for the API token of a request, in place of its id.
+pub const CURRENT_TOKEN: &str = "current";
+
 /// A user account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct User {

@@ -210,11 +210,33 @@ async fn a_link_opens_only_what_was_checked() {
         ("files", Message::Open(Box::new(exec()))),
         ("exec?terminal=true", Message::Open(Box::new(exec()))),
         ("exec", Message::Data(Bytes::from_static(b"half of a frame"))),
-        ("ssh", Message::Revoked("by the client".to_owned())),
     ] {
         let mut link = Link::attached(&server, &root, path).await;
         link.send(message).await;
         assert!(link.revoked().await.contains("may not open"), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_ends_its_stream_with_the_words_of_the_server() {
+    let (server, root) = server_with_space().await;
+    let mut link = Link::attached(&server, &root, &resume(u64::MAX)).await;
+    link.send(Message::Revoked("by the client".to_owned())).await;
+    assert_eq!(link.revoked().await, "the knot command has ended before its connection");
+}
+
+#[tokio::test]
+async fn only_the_server_says_whose_guest_command_it_is() {
+    let (server, root) = server_with_space().await;
+    let bert = server.create_user("bert").await;
+    root.post("/spaces/web/share", json!({"user": "bert"})).await.ok();
+    let id = bert.get("/me").await.ok()["id"].as_str().unwrap().parse::<Uuid>().unwrap();
+    for (client, expected) in [(&root, None), (&bert, Some(id))] {
+        let mut link = Link::attached(&server, client, "exec").await;
+        let forged = CommandSpec { guest: Some(STREAM), ..CommandSpec::default() };
+        link.send(Message::Open(Box::new(Open::Exec(forged)))).await;
+        let Some(Message::Open(open)) = read(&mut link.agent).await else { panic!() };
+        assert!(matches!(*open, Open::Exec(run) if run.guest == expected));
     }
 }
 

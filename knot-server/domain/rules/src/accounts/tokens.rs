@@ -125,7 +125,11 @@ pub async fn delete(
     user: &Doc<User>,
     id: &str,
 ) -> Result<Id<Token>, Problem> {
-    let token = id.parse::<Id<Token>>().ok().and_then(|id| app.replica.get(id));
+    let token = match caller.credential {
+        auth::Credential::Token { token, .. } if id == knot_api::CURRENT_TOKEN => Some(token),
+        _ => id.parse::<Id<Token>>().ok(),
+    };
+    let token = token.and_then(|id| app.replica.get(id));
     let token = token.filter(|token| token.user == user.id());
     let token = token.ok_or_else(|| Problem::not_found("API token", id))?;
     app.replica.delete(token.id(), caller.author()).await?;

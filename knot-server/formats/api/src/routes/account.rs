@@ -32,7 +32,7 @@ routes! {
         CREATE_TOKEN = Post "/me/tokens", action("create-token", "create API token {token}");
         DELETE_MY_TOKEN = Delete "/me/tokens/{id}",
             action("delete-token", "delete API token {token} of {owner}"),
-            describe(&[("id", "The token's id.")]);
+            describe(&[("id", "The token's id, or `current` for the token of this request.")]);
         GET_CONFINEMENT = Get "/me/confinement", for_confined();
         BEGIN_PASSKEY = Get "/me/passkeys/options";
         ADD_PASSKEY = Post "/me/passkeys", action("add-passkey", "add passkey {passkey}");
