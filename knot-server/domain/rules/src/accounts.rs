@@ -14,6 +14,7 @@ pub mod passkeys;
 pub mod passwords;
 pub mod provider_accounts;
 pub mod provider_links;
+pub mod provider_sign_ins;
 pub mod providers;
 pub mod restriction;
 pub mod roles;

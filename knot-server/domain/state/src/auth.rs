@@ -18,6 +18,7 @@ mod link;
 pub mod openid;
 mod password;
 pub mod ports;
+pub mod provider;
 mod session;
 mod token;
 mod totp;
@@ -226,6 +227,9 @@ impl Credential {
         if !user.disabled.is_empty() {
             return Err(Rejection::Invalid);
         }
+        // Sessions are short, and a certificate's authority vouches for its user.
+        let is_lasting = matches!(self, Self::Token { .. } | Self::Key { .. });
+        valid(!is_lasting || !provider::has_lapsed(replica, &user, now))?;
         let has_key = self.restriction(&user).is_some_and(|key| !key.has_expired(now));
         match *self {
             Self::Session { basis, until, id, key, factors, .. } => {

@@ -276,7 +276,7 @@ pub struct CreateToken {
     /// The names of permissions for which it may be used, or `all`. Required unless it is confined.
     #[serde(default)]
     pub scopes: Vec<String>,
-    /// After how many days it expires, at most 3650. If left out, never.
+    /// After how many days it expires, at most 3650. If left out, 90.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "crate::spelling::days")]
     pub days: Option<u32>,

@@ -164,6 +164,9 @@ pub(super) async fn sign_in(
         });
         edit.await?;
     }
+    if let Some(user) = app.replica.get(id) {
+        super::provider_sign_ins::note(app, &user).await;
+    }
     app.replica.get(id).ok_or_else(Problem::internal)
 }
 

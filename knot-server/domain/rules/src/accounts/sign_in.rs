@@ -122,6 +122,9 @@ pub async fn with_passkey(
 ) -> Result<Proven, Problem> {
     let passkeys::Confirmed { user, factors, once } = passkeys::finish_sign_in(app, state, answer)?;
     users::check_enabled(&user)?;
+    if auth::provider::has_lapsed(&app.replica, &user, knot_core::clock::Timestamp::now()) {
+        return Err(Problem::new(Code::Forbidden, auth::provider::LAPSED));
+    }
     let used = second_factor::use_once(app, user.id(), once).await;
     used.map_err(|error| error.into_problem(Code::InvalidCredentials))?;
     tracing::info!(user = %user.id(), address = ?client.address, "signed in with a passkey");

@@ -28,6 +28,8 @@ use crate::spaces::confined::end_commands;
 const MAX_TOKEN_NAME_LEN: usize = 100;
 /// Maximum number of valid API tokens per user.
 const MAX_TOKENS: usize = 100;
+/// For how many days an API token is valid if its creator does not say.
+const DEFAULT_DAYS: u32 = 90;
 /// For how many days the API token of a sign-in is valid.
 pub(super) const SIGN_IN_TOKEN_DAYS: u32 = 90;
 
@@ -61,7 +63,7 @@ pub async fn create(
         return Err(Problem::new(Code::InvalidValue, detail).of_field("scopes"));
     }
     let inherited = caller.credential.inherited_expiry(caller.claims, &app.replica, &user);
-    let expires = days.map(expiry).transpose()?.into_iter().chain(inherited).min();
+    let expires = inherited.into_iter().chain([expiry(days.unwrap_or(DEFAULT_DAYS))?]).min();
     let _guard = app.names.lock().await;
     if valid(app, &user).len() >= MAX_TOKENS {
         let detail =

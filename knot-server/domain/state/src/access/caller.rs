@@ -85,8 +85,20 @@ impl Caller {
         if let Err(restored) = app.restored.check(None) {
             return attempt().map_err(|_| restored);
         }
+        let has_lapsed = || {
+            let token = authorization.and_then(|value| auth::bearer(value.to_str().ok()?));
+            let read =
+                token.and_then(|token| auth::read_token(&app.keys, &app.replica, token).ok());
+            let user = read.and_then(|(credential, _)| app.replica.get(credential.user()));
+            user.is_some_and(|user| {
+                auth::provider::has_lapsed(&app.replica, &user, Timestamp::now())
+            })
+        };
         settled(app, attempt).await.map_err(|rejection| match rejection {
             Rejection::Behind => unchecked(app),
+            Rejection::Invalid if has_lapsed() => {
+                Problem::new(Code::Unauthenticated, auth::provider::LAPSED)
+            }
             Rejection::Invalid | Rejection::UnknownKey => {
                 let kind = if authorization.is_some() { "API token" } else { "session" };
                 Problem::new(

@@ -16,7 +16,10 @@ use super::{
     isolation::may_enter,
     permissions,
 };
-use crate::{app::App, auth::Credential};
+use crate::{
+    app::App,
+    auth::{Credential, provider},
+};
 
 /// How often to recheck the credential of an open connection: some expire without any change of
 /// data.
@@ -156,6 +159,11 @@ pub(super) fn why_invalid(app: &App, credential: Credential) -> &'static str {
         (Some(user), _) if !user.disabled.is_empty() => "your account was disabled: ask an admin",
         (_, Credential::Token { token, .. }) if app.replica.get(token).is_none() => {
             "your API token was deleted: sign in again"
+        }
+        (Some(user), Credential::Token { .. } | Credential::Key { .. })
+            if provider::has_lapsed(&app.replica, &user, knot_core::clock::Timestamp::now()) =>
+        {
+            provider::LAPSED
         }
         (_, Credential::Token { .. }) => "your API token has expired or was revoked: sign in again",
         (_, Credential::Key { .. }) => {
