@@ -183,7 +183,7 @@ impl Workspace {
         if let Some(container) = &self.settings.container {
             self.prepare_volumes(container).await;
         }
-        self.tend_dotfiles().await;
+        self.review_dotfiles().await;
         self.clone_repository().await;
         self.look().await;
         let template = async {

@@ -1,7 +1,8 @@
-//! Clones the owner's dotfiles into `~/dotfiles`, and installs them.
+//! Clones the owner's dotfiles into `~/dotfiles`, installs them, and removes them again.
 
 mod keys;
 mod links;
+mod removal;
 
 use std::{
     fs, io,
@@ -37,6 +38,8 @@ const SCRIPTS: [&str; 8] = [
 ];
 /// The file that exists from the clone until the script has succeeded.
 const UNFINISHED: &str = ".git/knot-not-installed";
+/// The file with the address from which knot has installed the checkout.
+const SOURCE: &str = ".git/knot-source";
 /// Maximum number of paths that one message names.
 const MAX_NAMED: usize = 5;
 /// How long the clone may delay the space.
@@ -56,6 +59,7 @@ pub(super) async fn install(runner: &Runner, url: &str) -> Result<(), String> {
         clone::clone_with(&git, &wanted, &path, ()).await?;
         // If this fails, only the repetition of a failed script is lost.
         let _ = fs::File::create_new(&unfinished).and_then(|_| context.give(&unfinished));
+        note_source(runner, &path, url).await;
         for problem in Extras::read(&path).problems(&git, &path) {
             runner.say(&problem).await;
         }
@@ -98,6 +102,49 @@ pub(super) async fn install(runner: &Runner, url: &str) -> Result<(), String> {
 /// Returns whether knot has cloned dotfiles into a home directory, and no script has installed them.
 pub(super) fn are_linked(home: &Path) -> bool {
     home.join(DIRECTORY).join(UNFINISHED).exists()
+}
+
+/// Removes the dotfiles that knot has installed, unless they come from `wanted`. Returns a warning for users.
+pub(super) async fn remove_unwanted(runner: &Runner, wanted: Option<&str>) -> Option<String> {
+    let context = &runner.shell.context;
+    let (home, path) = (context.home(), context.home().join(DIRECTORY));
+    if !checkout::is_complete(&path) {
+        return None;
+    }
+    match (checkout::read(&path, SOURCE).ok().flatten(), wanted) {
+        (Some(source), Some(wanted)) if source == wanted.as_bytes() => return None,
+        (Some(_), _) => {}
+        // Releases up to 0.4 have noted no source, and users clone into this directory too.
+        (None, None) => are_linked(&home).then_some(())?,
+        (None, Some(wanted)) => {
+            let git = Git::new(runner, "", Duration::ZERO).in_checkout(&path);
+            if git.query(&path, &["config", "remote.origin.url"]).await?.trim() == wanted {
+                note_source(runner, &path, wanted).await;
+                return None;
+            } else if !are_linked(&home) {
+                let why = "~/dotfiles has another repository than your dotfiles: move it away, and restart the space";
+                return Some(why.to_owned());
+            }
+        }
+    }
+    let mounts = volumes::current_mounts();
+    let removed =
+        user::run_as(context.owner(), move || removal::remove(&path, &home, &mounts)).await;
+    Some(match removed {
+        Ok(aside) => format!(
+            "your former dotfiles no longer apply: their checkout is now {}",
+            aside.display()
+        ),
+        Err(error) => {
+            format!("removing your former dotfiles failed ({error}): move ~/dotfiles away yourself")
+        }
+    })
+}
+
+/// Notes the address of a checkout. If that fails, the next start asks git.
+async fn note_source(runner: &Runner, checkout: &Path, url: &str) {
+    let (file, url) = (checkout.join(SOURCE), url.to_owned());
+    let _ = user::run_as(runner.shell.context.owner(), move || fs::write(file, url)).await;
 }
 
 /// Links the new files of existing dotfiles, and replaces links to directories. Returns the warnings for users.

@@ -206,8 +206,19 @@ impl Workspace {
         self.tend_dotfiles().await;
     }
 
-    /// Keeps the links to the dotfiles up to date, also if their owner no longer gives them to spaces.
-    pub(super) async fn tend_dotfiles(&self) {
+    /// Removes the dotfiles that their owner no longer gives to this space, before any command can read them.
+    pub(super) async fn review_dotfiles(&self) {
+        // This first brings out the files that programs have written through old links.
+        self.tend_dotfiles().await;
+        let (runner, wanted) =
+            (Journal::runner("dotfiles", &self.shell), self.settings.dotfiles.as_deref());
+        if let Some(warning) = dotfiles::remove_unwanted(&runner, wanted).await {
+            self.reception.warn(&warning);
+        }
+    }
+
+    /// Keeps the links to the dotfiles up to date.
+    async fn tend_dotfiles(&self) {
         if self.settings.dotfiles.is_some() || dotfiles::are_linked(&self.context().home()) {
             for warning in dotfiles::tend(&Journal::runner("dotfiles", &self.shell)).await {
                 self.reception.warn(&warning);

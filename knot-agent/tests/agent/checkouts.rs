@@ -283,6 +283,45 @@ async fn no_new_file_lies_in_the_dotfiles_whichever_release_has_linked_them() {
 }
 
 #[tokio::test]
+async fn removed_or_replaced_dotfiles_end_at_the_next_start_and_no_file_is_lost() {
+    let Some(mut space) = Space::new().await else { return };
+    space.host.create("app", "touch README");
+    space
+        .host
+        .create("linked", "mkdir -p .config/tool; echo linked | tee .profile >.config/tool/rc");
+    space
+        .host
+        .create("script", "echo script >rc; echo 'cd ..; sed -n p dotfiles/rc >ran' >install.sh");
+    let home = space.home.path().to_owned();
+    sh(&home, "echo own >.profile");
+    let start = async |space: &mut Space, dotfiles: Option<&str>| {
+        space.settings.dotfiles = dotfiles.map(|name| space.host.url(name));
+        assert_eq!(space.problems(Image::WithLfs).await, "");
+        sh(
+            &home,
+            "cat .profile; find .profile .config -type l; find . -maxdepth 1 -name 'dotfiles*' | sort",
+        )
+    };
+    let linked = "linked\n.profile\n.config/tool/rc\n./dotfiles\n";
+    assert_eq!(start(&mut space, Some("linked")).await, linked);
+    // As release 0.4.0 leaves it.
+    sh(&home, "rm dotfiles/.git/knot-source");
+    assert_eq!(start(&mut space, Some("linked")).await, linked);
+    sh(&home, "echo edited >>.profile");
+    assert_eq!(start(&mut space, Some("script")).await, "own\n./dotfiles\n./dotfiles.removed\n");
+    assert_eq!(sh(&home, "cat ran dotfiles.removed/.profile"), "script\nlinked\nedited\n");
+    sh(&home, "ln -s ../dotfiles/rc .config/by-script");
+    let removed = "./dotfiles.removed\n./dotfiles.removed-2\n";
+    assert_eq!(start(&mut space, None).await, format!("own\n{removed}"));
+    sh(&home, "git init -q dotfiles");
+    assert_eq!(
+        start(&mut space, None).await,
+        format!("own\n./dotfiles\n{removed}"),
+        "the user's own"
+    );
+}
+
+#[tokio::test]
 async fn the_work_in_all_worktrees_and_submodules_is_counted() {
     let Some(space) = Space::new().await else { return };
     space.host.create("inner", "echo text >file");

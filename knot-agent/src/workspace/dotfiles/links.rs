@@ -20,13 +20,13 @@ const OWN: [&str; 2] = [".github", ".gitmodules"];
 /// The directories that their programs want closed to other users. git stores no such mode.
 const PRIVATE: [&str; 2] = [".gnupg", ".ssh"];
 /// The suffix of a file that was in the way.
-const REPLACED: &str = ".before-dotfiles";
+pub(super) const REPLACED: &str = ".before-dotfiles";
 /// The suffix of a link to a directory, until a real directory has all its entries. An interrupted run continues from there.
 const OLD_LINK: &str = ".knot-old-link";
 /// The suffix of an incomplete copy.
 const INCOMING: &str = ".knot-incoming";
 /// Maximum number of entries that one run visits.
-const MAX_ENTRIES: usize = 1_000_000;
+pub(super) const MAX_ENTRIES: usize = 1_000_000;
 /// Maximum number of directories above an entry.
 const MAX_DEPTH: usize = 100;
 
@@ -81,6 +81,17 @@ pub(super) fn link(
         }
     }
     Ok(run.outcome)
+}
+
+/// Moves a file or a directory, also out of a layer of the image. It never enters one of the `mounts`.
+pub(super) fn move_entry(
+    source: &Path,
+    target: &Path,
+    mounts: &BTreeSet<PathBuf>,
+) -> io::Result<()> {
+    let (root, above, outcome) = Default::default();
+    let (occasion, left) = (Occasion::Start, MAX_ENTRIES);
+    Run { root, occasion, tracked: None, mounts, above, left, outcome }.move_out(source, target, 0)
 }
 
 struct Run<'a> {
@@ -270,11 +281,11 @@ fn leads_to(link: &Path, path: &Path) -> bool {
     fs::read_link(link).is_ok_and(|found| found == path)
 }
 
-fn exists(path: &Path) -> bool {
+pub(super) fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(suffix);
     path.into()
