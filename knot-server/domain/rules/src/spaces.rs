@@ -1,6 +1,7 @@
 //! The rules for spaces and their volumes. The API, the pages, ports and the SSH gateway share them.
 
 pub mod backups;
+pub mod before_share;
 pub mod confined;
 pub mod continuation;
 pub mod duplicate;

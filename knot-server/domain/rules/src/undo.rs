@@ -8,6 +8,7 @@ pub mod bin;
 mod erase;
 mod fields;
 mod files;
+mod grants;
 mod kinds;
 mod references;
 mod report;

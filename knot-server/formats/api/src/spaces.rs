@@ -270,8 +270,7 @@ impl Space {
         let Self { name, home, .. } = self;
         let mut warnings = vec![format!(
             "once {name} is accepted, keepers delete its earlier backups, and a backup store withholds them \
-             from the new owner; to keep that history, or to be sure that no deleted file gets through, give \
-             away a copy from `knot space copy`"
+             from the new owner; to keep that history, give away a copy from `knot space copy`"
         )];
         warnings.extend(self.missing_work().into_iter().map(|work| {
             format!("{work}; once {name} is accepted, only its former owner as a guest, or an admin, can fetch that work")
@@ -283,8 +282,7 @@ impl Space {
         }
         if !self.home_reachable {
             warnings.push(format!(
-                "{home} does not answer, so the new owner may get the last backup, with any file that you \
-                 have deleted since"
+                "{home} does not answer, so the new owner must wait for it, or ask an admin to recover {name}"
             ));
         }
         warnings

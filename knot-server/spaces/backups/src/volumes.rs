@@ -6,6 +6,7 @@
 //! In the store, the name is `SERVER-NUMBER-KEY`. `NUMBER` is the server's restore number, so a restored server
 //! begins a new repository.
 
+pub mod audience;
 mod backend;
 mod batch;
 pub mod catalogue;

@@ -18,7 +18,6 @@ mod second_copy;
 mod shortage;
 mod standing;
 mod troubles;
-pub mod untouched;
 
 pub use self::{
     archives::{awaited_homes, only_holders},

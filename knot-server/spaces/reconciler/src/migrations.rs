@@ -5,13 +5,11 @@ pub(crate) mod origins;
 pub(crate) mod services;
 
 use knot_core::replica::EditError;
-use knot_facts::backups::untouched;
 
 use crate::context::Context;
 
 /// Records what follows from the release that has run this server last. Only the server's record names that release, so
 /// this must succeed before the record is replaced.
 pub(crate) async fn note_upgrade(context: &Context) -> Result<(), EditError> {
-    archives::note_upgrade(context).await?;
-    untouched::note_upgrade(&context.replica).await
+    archives::note_upgrade(context).await
 }

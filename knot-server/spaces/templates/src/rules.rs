@@ -236,6 +236,7 @@ impl Validator<'_> {
         for (field, count) in [
             ("environment", template.environment.len()),
             ("ports", template.ports.len()),
+            ("private_ports", template.private_ports.len()),
             ("mounts", template.mounts.len()),
             ("volumes", template.volumes.len()),
             ("capabilities", template.capabilities.len()),

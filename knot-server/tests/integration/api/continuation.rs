@@ -11,10 +11,7 @@ use knot_core::{
     },
     net::AgentRoute,
 };
-use knot_facts::{
-    backups::untouched,
-    image_stock::{Held, Item, Needed, Role},
-};
+use knot_facts::image_stock::{Held, Item, Needed, Role};
 use knot_server_monitoring::health::{Contact, Overview};
 use knot_server_state::app::ReachError;
 use reqwest::header;
@@ -295,7 +292,7 @@ async fn a_token_that_may_not_continue_a_space_learns_that() {
 async fn the_page_and_the_command_warn_before_a_space_with_a_silent_home_is_given_away() {
     let (scene, home) = (Scene::start(VOLUME).await, tempfile::tempdir().unwrap());
     let (alpha, token) = (&scene.cluster.a, scene.anna.token.as_deref().unwrap());
-    let warning = "beta does not answer, so the new owner may get the last backup";
+    let warning = "beta does not answer, so the new owner must wait for it";
     let page = scene.tab("anna", "/sharing").await;
     assert_has(&page, "keepers delete its earlier backups");
     assert!(!page.contains(warning) && !page.contains("knot 0.2"));
@@ -327,10 +324,10 @@ async fn only_an_admin_recovers_a_space_with_the_copy_of_a_former_owner() {
 }
 
 #[tokio::test]
-async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_changed_since() {
+async fn a_new_owner_continues_only_with_a_backup_from_after_the_gift() {
     let mut scene = Scene::start(VOLUME).await;
     scene.keep().await;
-    let (id, generation) = (scene.space.parse().unwrap(), Generation { term: 1, n: 1 });
+    let generation = Generation { term: 1, n: 1 };
     let status =
         SpaceStatus { state: ObservedState::Stopped, generation, ..SpaceStatus::default() };
     scene.cluster.b.publish_status(&scene.space, status).await;
@@ -339,20 +336,21 @@ async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_change
         record.snapshots[0].roots = [("home".to_owned(), 1)].into();
     });
     stopped.await;
-    untouched::vouch(&scene.cluster.b.replica, id, generation).await.unwrap();
+    // The home cannot report what the giver deletes there now.
     scene.cluster.partition().await;
     let path = format!("/spaces/{}", scene.space);
     scene.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
     scene.bert.post(&format!("{path}/accept"), json!({})).await.ok();
-    let offer = scene.field(&scene.bert, "continuation").await;
-    assert_eq!((&offer["allowed"], &offer["warnings"]), (&json!(true), &json!([])));
+    assert!(scene.field(&scene.bert, "continuation").await.is_null());
+    let request = json!({"term": 1, "snapshot": "ab".repeat(32)});
+    scene.bert.post(&format!("{path}/recover"), request).await.problem("forbidden");
 
-    scene.change_record(|record| (record.ended, record.edits) = (Generation::default(), 1)).await;
+    let owner = Some(scene.cluster.a.space(&scene.space).owner());
+    scene.change_record(|record| record.snapshots[0].owner = owner).await;
     scene.cluster.heal().await;
     scene.cluster.partition().await;
-    assert!(scene.field(&scene.bert, "continuation").await.is_null());
-    let request = json!({"term": offer["term"], "snapshot": offer["snapshot"]});
-    scene.bert.post(&format!("{path}/recover"), request).await.problem("forbidden");
+    let offer = scene.field(&scene.bert, "continuation").await;
+    assert_eq!((&offer["allowed"], &offer["warnings"]), (&json!(true), &json!([])));
 }
 
 #[tokio::test]

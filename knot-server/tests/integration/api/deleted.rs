@@ -72,16 +72,48 @@ async fn a_share_stays_revoked_if_both_partitions_undelete_its_space() {
 
     cluster.partition().await;
     at_a.post("/spaces/app/unshare", json!({"user": "bert"})).await.ok();
-    for (anna, shares) in [(&at_a, 1), (&at_b, 2)] {
+    for (anna, guests) in [(&at_a, "carl"), (&at_b, "bert, carl")] {
         anna.delete(&format!("/spaces/{old}")).await.ok();
-        anna.post(&format!("/spaces/{old}/undelete"), json!({})).await.ok();
-        let copy = anna.get("/spaces/app").await.ok();
-        assert_eq!(copy["shares"].as_array().unwrap().len(), shares, "{copy}");
+        let done = anna.post(&format!("/spaces/{old}/undelete"), json!({})).await.ok().to_string();
+        assert!(done.contains(&format!("no longer shared with {guests}:")), "{done}");
     }
     cluster.heal().await;
     for anna in [&at_a, &at_b] {
-        assert_eq!(anna.get("/spaces/app").await.ok()["shares"], json!(["carl"]));
+        assert_eq!(anna.get("/spaces/app").await.ok()["shares"], json!([]));
     }
+}
+
+#[tokio::test]
+async fn a_server_that_has_missed_the_end_of_grants_undeletes_none_of_them() {
+    let mut cluster = Cluster::start().await;
+    let template = "name: web\nplatform: docker\nimage: x\nany_port: true\n";
+    cluster.a.root().await.apply(template).await.ok();
+    let (anna, bert) = (cluster.a.create_user("anna").await, cluster.a.create_user("bert").await);
+    let old = anna.create_space("app", "web").await;
+    anna.post("/spaces/app/shares", json!({"user": "bert"})).await.ok();
+    anna.put("/spaces/app/consent", json!({})).await.ok();
+    anna.put("/spaces/app/ports/80", json!({"access": "public"})).await.ok();
+    anna.put("/spaces/app/ports/81/users/bert", json!({})).await.ok();
+    let [at_a, at_b] = cluster.clients(&anna).await;
+
+    cluster.partition().await;
+    at_a.post("/spaces/app/unshare", json!({"user": "bert"})).await.ok();
+    at_a.delete("/spaces/app/ports/80").await.ok();
+    at_b.delete(&format!("/spaces/{old}")).await.ok();
+    let done = at_b.post(&format!("/spaces/{old}/undelete"), json!({})).await.ok();
+    for note in [
+        "It is no longer shared with bert:",
+        "Port 80 is no longer shared with the public:",
+        "Port 81 is no longer shared with bert:",
+        "only after `knot space consent`",
+    ] {
+        assert!(done.to_string().contains(note), "{done}");
+    }
+    cluster.heal().await;
+    let new = done["id"].as_str().unwrap();
+    bert.get(&format!("/spaces/{new}")).await.problem("not_found");
+    assert_eq!(at_a.get("/spaces/app/ports").await.ok()["ports"], json!([]));
+    assert!(cluster.a.space(new).is_apart(), "the guest may have left a program behind");
 }
 
 #[tokio::test]

@@ -89,7 +89,9 @@ async fn only_the_owners_fetch_ends_the_notice() {
     anna.post("/spaces/dev/shares", json!({"user": "bert"})).await.ok();
     let fetch = format!("{path}/backups/{id}/restore");
     bert.post(&format!("{path}/dismiss-copy"), json!({})).await.problem("forbidden");
-    bert.post(&fetch, json!({"name": "old"})).await.ok();
+    // The old home may have files that the owner has deleted before the share.
+    bert.post(&fetch, json!({"name": "old"})).await.problem("forbidden");
+    root.post(&fetch, json!({"name": "old"})).await.ok();
     assert_eq!(anna.get(&path).await.ok()["other_copies"][0]["backup"], id);
     let before = server.space(&key).volumes_reset_at;
     anna.post(&fetch, json!({"name": "old"})).await.ok();

@@ -42,6 +42,7 @@ mod enter;
 mod follow;
 mod http_rules;
 mod limits;
+mod named_users;
 mod names;
 mod principals;
 mod proxy;

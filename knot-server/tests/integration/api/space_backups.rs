@@ -69,6 +69,14 @@ impl Stored {
         server.replica.publish_record(subject, &record).await.unwrap();
         self.snapshot.reference.id.clone()
     }
+
+    /// Like [`Self::give_to`], with the owner and the shares that a home would record now.
+    async fn write_now(&mut self, server: &Server, space: &str) -> String {
+        let (doc, snapshot) = (server.space(space), &mut self.snapshot);
+        (snapshot.space, snapshot.owner) = (doc.id(), Some(doc.owner()));
+        snapshot.guests = doc.numbered_shares();
+        self.give_to(server, space).await
+    }
 }
 
 #[tokio::test]
@@ -77,7 +85,8 @@ async fn only_users_who_may_enter_a_space_read_its_backups() {
     let (root, anna, bert) =
         (server.root().await, server.create_user("anna").await, server.create_user("bert").await);
     root.apply(TEMPLATE).await.ok();
-    let (stored, space) = (Stored::create(&server).await, anna.create_space("dev", "box").await);
+    let (mut stored, space) =
+        (Stored::create(&server).await, anna.create_space("dev", "box").await);
     let id = stored.give_to(&server, &space).await;
     let file = |space: &str| format!("/spaces/{space}/backups/{id}/file?path=home/page.html");
 
@@ -111,6 +120,7 @@ async fn only_users_who_may_enter_a_space_read_its_backups() {
     assert_eq!(anna.get(&list).await.ok()["backups"][0]["problems"], json!(["home/diary"]));
 
     anna.post("/spaces/dev/shares", json!({"user": "bert"})).await.ok();
+    stored.write_now(&server, &space).await;
     let restore = format!("{list}/latest/restore");
     bert.post(&restore, json!({})).await.problem("forbidden");
     bert.post(&restore, json!({"name": "copy"})).await.ok();
@@ -199,6 +209,67 @@ async fn a_new_owner_gets_no_backup_of_a_former_one() {
     bert.post(&undelete, json!({})).await.problem("forbidden");
     let done = root.post(&undelete, json!({})).await.ok().to_string();
     assert!(done.contains("files that a former owner has deleted"), "{done}");
+}
+
+#[tokio::test]
+async fn a_guest_gets_only_backups_that_began_after_the_share() {
+    let server = start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    root.apply(TEMPLATE).await.ok();
+    // Even a guest whose role lets him restore and recover spaces.
+    let permissions = json!({"permissions": ["own-spaces", "see-spaces", "change-spaces"]});
+    root.put("/roles/mover", permissions).await.ok();
+    let role = server.replica.list::<Role>()[0].id().to_string();
+    let bert = server.create_user_with("bert", &[&role]).await;
+    let (mut stored, space) =
+        (Stored::create(&server).await, anna.create_space("dev", "box").await);
+    // The clock of the home is a day ahead.
+    stored.snapshot.time = Timestamp(Timestamp::now().0 + 24 * 3_600_000);
+    let id = stored.write_now(&server, &space).await;
+    let change = async |verb: &str| {
+        anna.post(&format!("/spaces/dev/{verb}"), json!({"user": "bert"})).await.ok();
+    };
+    let list = "/spaces/anna+dev/backups";
+    let assert_hidden = async || {
+        assert_eq!(bert.get(list).await.ok()["backups"], json!([]));
+        for backup in [id.as_str(), "latest"] {
+            for read in ["directory?path=home", "file?path=home/page.html"] {
+                bert.get(&format!("{list}/{backup}/{read}")).await.problem("not_found");
+            }
+            for body in [json!({}), json!({"name": "copy"})] {
+                let refused = bert.post(&format!("{list}/{backup}/restore"), body).await;
+                let problem = refused.problem("not_found").to_string();
+                assert!(problem.contains("from before dev was shared with you"), "{problem}");
+            }
+            for client in [&anna, &root] {
+                client.get(&format!("{list}/{backup}/directory?path=home")).await.ok();
+            }
+        }
+        bert.post("/spaces/anna+dev/copy", json!({"name": "copy"})).await.problem("forbidden");
+    };
+    change("shares").await;
+    assert_hidden().await;
+
+    // Now the clock is far behind.
+    stored.snapshot.time = Timestamp(1);
+    stored.write_now(&server, &space).await;
+    change("shares").await;
+    assert_eq!(bert.get(list).await.ok()["backups"][0]["id"], id);
+    bert.get(&format!("{list}/latest/directory?path=home")).await.ok();
+
+    // The owner may tidy up between two shares.
+    change("unshare").await;
+    change("shares").await;
+    assert_hidden().await;
+
+    stored.write_now(&server, &space).await;
+    anna.delete("/spaces/dev").await.ok();
+    anna.post("/spaces/dev/undelete", json!({})).await.ok();
+    for _ in 0..2 {
+        change("unshare").await;
+        change("shares").await;
+        assert_hidden().await;
+    }
 }
 
 /// Begins an ownership as release 0.2 does, without a list of former owners.

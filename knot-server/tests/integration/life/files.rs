@@ -41,11 +41,13 @@ pub(super) struct Files {
     pub(super) may_have_backups: bool,
     /// Whether its deletion was followed by a backup.
     has_last_backup: bool,
+    /// Whether it may have changed hands since the last requested backup. No tree returns from a former owner's backup.
+    pub(super) may_be_given: bool,
 }
 
 impl Files {
     pub(super) fn back_up(&mut self) {
-        self.saved = self.present.clone();
+        (self.saved, self.may_be_given) = (self.present.clone(), false);
     }
 
     pub(super) fn rebuild(&mut self) {
@@ -55,6 +57,9 @@ impl Files {
     }
 
     pub(super) fn lose(&mut self, tree: Tree) {
+        if self.may_be_given {
+            self.saved.retain(|path| Tree::of(path) != tree);
+        }
         let is_lost = |path: &String| Tree::of(path) == tree && !self.saved.contains(path);
         self.lost.extend(self.present.extract_if(.., is_lost));
         self.lacks.insert(tree);

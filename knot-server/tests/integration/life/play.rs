@@ -378,6 +378,10 @@ impl Stage {
                 return self.add_space(deed, response, Files::default()).await;
             }
             Action::ChangeTemplate => self.template = deed.template(),
+            Action::Accept => self.spaces[deed.space].files.may_be_given = true,
+            Action::DeleteUser => {
+                self.spaces.iter_mut().for_each(|space| space.files.may_be_given = true);
+            }
             Action::ChangeImage => {
                 self.images.reverse();
                 self.spaces.iter_mut().for_each(|space| space.files.may_be_reset = true);

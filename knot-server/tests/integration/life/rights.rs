@@ -286,16 +286,17 @@ impl Rights {
         self.0.extend(consent.filter(|_| consents));
     }
 
-    /// Gives an undeleted space the owner and the grants of the deleted one.
+    /// Gives an undeleted space the owner of the deleted one, but no guests, and no consent that was given for guests.
     pub(super) fn undelete(&mut self, old: Space, new: Space) {
         let copy = |fact: &Fact| match fact.clone() {
             Fact::Owner(of, user, since) if of == old => Some(Fact::Owner(new, user, since)),
             Fact::Confined(of, bot, user, credentials) if of == old => {
                 Some(Fact::Confined(new, bot, user, credentials))
             }
-            Fact::Guest(of, era, user) if of == old => Some(Fact::Guest(new, era, user)),
             Fact::Offer(of, era, user) if of == old => Some(Fact::Offer(new, era, user)),
-            Fact::Consent(of, era, known) if of == old => Some(Fact::Consent(new, era, known)),
+            Fact::Consent(of, era, known) if of == old && known.is_empty() => {
+                Some(Fact::Consent(new, era, known))
+            }
             _ => None,
         };
         let copies = Vec::from_iter(self.0.iter().filter_map(copy));

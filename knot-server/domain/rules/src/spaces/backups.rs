@@ -16,7 +16,7 @@ use knot_server_state::{
 };
 
 use super::{
-    change, duplicate, former_owners, keeper_reach,
+    before_share, change, duplicate, former_owners, keeper_reach,
     lifecycle::{self, Created, FirstFiles},
     newer_work,
     place::Wish,
@@ -192,8 +192,8 @@ fn find(app: &App, caller: &Caller, space: &Doc<Space>, key: &str) -> Result<Sna
     check_owner(app, caller, space, found?)
 }
 
-/// Refuses a former owner's backup, which can have deleted files. Unless it has newer work, a keeper has one only for a
-/// recovery.
+/// Refuses a backup from before a share or a gift, which can have deleted files. Unless it has newer work, a keeper has
+/// a former owner's backup only for a recovery.
 fn check_owner(
     app: &App,
     caller: &Caller,
@@ -203,6 +203,7 @@ fn check_owner(
     if newer_work::of(app, space, &snapshot).is_some() {
         return newer_work::check_owner(app, caller, space, &snapshot).map(|()| snapshot);
     }
+    before_share::check_backup(caller, space, &snapshot)?;
     let (is_allowed, remedy) = match keeper_of(&snapshot.reference) {
         Some(_) => (snapshot.owner.is_none_or(|owner| owner == space.owner()), ""),
         None => (

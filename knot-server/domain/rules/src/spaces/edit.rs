@@ -248,6 +248,7 @@ pub async fn share(
             edit.force();
         }
         edit.set(Space::had_guests, true);
+        Space::number_share(edit, id);
         edit.put(Space::shares, &id, ownership);
     };
     let committed = change(app, caller, &space, insert).await?;

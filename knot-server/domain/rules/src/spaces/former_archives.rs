@@ -22,7 +22,10 @@ use knot_server_state::{
 };
 use uuid::Uuid;
 
-use super::former_owners::{is_owner, may_use_all};
+use super::{
+    before_share::check_old_files,
+    former_owners::{is_owner, may_use_all},
+};
 use crate::merge::unreadable;
 
 /// The part of a space's history, under one id, that belongs to its current owner.
@@ -74,6 +77,7 @@ pub(super) async fn check_volume(
     name: &str,
     engine: Uuid,
 ) -> Result<(), Problem> {
+    check_old_files(caller, space)?;
     if is_exempt(caller, space) {
         return Ok(());
     }
@@ -99,6 +103,7 @@ pub(super) async fn check_copy(
     space: &Doc<Space>,
     copy: Placement,
 ) -> Result<(), Problem> {
+    check_old_files(caller, space)?;
     if is_exempt(caller, space) {
         return Ok(());
     }

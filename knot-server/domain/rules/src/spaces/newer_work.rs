@@ -21,7 +21,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{former_owners, place};
+use super::{before_share, former_owners, place};
 
 /// Returns the copies with newer work in the API's form. With a caller, each says why that caller cannot fetch it.
 pub(super) fn show(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Vec<OtherCopy> {
@@ -63,7 +63,7 @@ fn check_fetch(
     Err(Problem::new(Code::Forbidden, detail))
 }
 
-/// Refuses the work of a former owner to everybody except that user and admins.
+/// Refuses the work of a former owner to everybody except that user and admins, and any other work to guests.
 pub(super) fn check_owner(
     app: &App,
     caller: &Caller,
@@ -71,7 +71,10 @@ pub(super) fn check_owner(
     work: &Snapshot,
 ) -> Result<(), Problem> {
     if !former_owners::is_withheld(&app.replica, Some(caller), space, work) {
-        return Ok(());
+        return match work.owner == Some(caller.user) {
+            true => Ok(()),
+            false => before_share::check_old_files(caller, space),
+        };
     }
     let name = Lookup::new(app).space_name(space);
     let author = work.owner.and_then(|user| app.replica.get(user));

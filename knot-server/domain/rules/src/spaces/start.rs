@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use knot_backups::volumes::catalogue;
+use knot_backups::volumes::{audience::is_of_other_owner, catalogue};
 use knot_core::{
     generation::Generation,
     id::{Author, ChangeHash, Id, ServerId},
@@ -217,7 +217,8 @@ pub(super) fn check_has_volumes(
         replica.record::<VolumeStatus>(id, home).is_some_and(|status| status.lost)
             && !volume.cache
             && (!volume.dropped || volume_names(template).contains(&volume.name))
-            && !backups().any(|backup| backup.roots.contains_key(&root))
+            && !backups()
+                .any(|one| one.roots.contains_key(&root) && !is_of_other_owner(space, &one))
     };
     let Some(volume) = volumes_of(replica, space.id()).into_iter().find(is_gone) else {
         return Ok(());

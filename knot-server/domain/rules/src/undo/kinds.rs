@@ -11,6 +11,7 @@ use knot_server_state::names;
 use super::{
     fields::{field_of, set},
     files::Files,
+    grants,
     undelete::{Plan, Undeletable, UndeleteError},
 };
 use crate::accounts::{
@@ -18,7 +19,8 @@ use crate::accounts::{
     provider_accounts::{self, Provided as _},
 };
 
-/// The fields that an undeleted space keeps. The others are requests to the home of the deleted one.
+/// The fields that an undeleted space keeps. The others are [grants](super::grants), or requests to the home of the
+/// deleted one.
 const SPACE_FIELDS: &[&str] = &[
     "alt_names",
     "confined_to",
@@ -29,16 +31,14 @@ const SPACE_FIELDS: &[&str] = &[
     "former_names",
     "former_owners",
     "forwards",
+    "had_guests",
     "name",
     "note",
     "ownership",
     "parameters",
     "placement",
-    "port_access",
-    "port_services",
     "repository",
     "settled_copies",
-    "shares",
     "takeovers_seen",
     "template",
     "ttl",
@@ -64,6 +64,7 @@ impl Undeletable for Space {
             ));
         }
         Files::of(replica, &plan.old).add_to(replica, plan);
+        grants::leave_out(replica, &space, plan);
         Ok(())
     }
 }

@@ -13,7 +13,8 @@ handlers! {
     /// Lists the deleted spaces, templates and users that the caller can undelete.
     LIST_DELETED => list { responses((status = 200, body = DeletedList)) }
 
-    /// Undeletes a space under a new id. It is stopped, and has the newest files that are left.
+    /// Undeletes a space under a new id. It is stopped, and has the newest files that are left. It has no shares and no
+    /// shared ports; the notes name those that it had.
     ///
     /// Fails with `still_deleting` until the home has stopped the deleted space and backed it up.
     UNDELETE_SPACE => space { responses((status = 200, body = Undeleted)) }

@@ -9,7 +9,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_facts::{backups::backlog, setbacks};
-use knot_server_rules::spaces::{backups, former_owners::is_withheld};
+use knot_server_rules::spaces::{backups, before_share::is_hidden, former_owners::is_withheld};
 use knot_server_state::{
     access::{
         Caller,
@@ -49,8 +49,10 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
     let waiting = backlog::published(replica, space.id(), space.placement.server);
     let progress = progress.or(waiting.filter(|_| requested).map(|one| one.delay.to_string()));
     let is_awaited = requested || progress.is_some();
+    let mut snapshots = catalogue::of_space(replica, space.id());
+    snapshots.retain(|one| !is_hidden(caller, space, one));
     SpaceBackups {
-        backups: catalogue::of_space(replica, space.id()).into_iter().map(backup).collect(),
+        backups: snapshots.into_iter().map(backup).collect(),
         disabled,
         requested,
         progress: setbacks::of(replica, space.id()).filter(|_| is_awaited).or(progress),

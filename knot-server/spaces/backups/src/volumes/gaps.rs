@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use knot_core::model::{BackupReason, Snapshot, SnapshotGaps};
 
+use super::audience::is_same_user;
 use crate::{
     keepers::keeper_of,
     migrations::gaps::{gaps_in, is_of_command},
@@ -86,7 +87,7 @@ fn name(snapshot: &Snapshot) -> String {
 
 /// Returns `false` if two snapshots are known to be from different owners.
 pub(super) fn share_owner(a: &Snapshot, b: &Snapshot) -> bool {
-    a.owner.zip(b.owner).is_none_or(|(a, b)| a == b)
+    a.owner.zip(b.owner).is_none_or(|(a, b)| is_same_user(a, b) || is_same_user(b, a))
 }
 
 /// Returns the last earlier snapshot whose files stood still, if files changed while this one was read.
@@ -98,15 +99,10 @@ pub fn last_steady<'a>(snapshot: &Snapshot, all: &'a [Snapshot]) -> Option<&'a S
 }
 
 /// Returns the earlier states of a snapshot's files among `all` snapshots of its space, both newest first.
-/// Those of a former owner count only until a later one has all trees.
+/// Those of a former owner do not count: they can have files that the later one was never given.
 pub(super) fn earlier<'a>(snapshot: &Snapshot, all: &'a [Snapshot]) -> Vec<&'a Snapshot> {
     let mut states = earlier_of_any_owner(snapshot, all);
-    let mut lacks_trees = !has_all_trees(snapshot);
-    states.retain(|one| {
-        let counts = lacks_trees || share_owner(one, snapshot);
-        lacks_trees = lacks_trees && !has_all_trees(one);
-        counts
-    });
+    states.retain(|one| share_owner(one, snapshot));
     states
 }
 

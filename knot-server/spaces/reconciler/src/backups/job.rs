@@ -1,6 +1,7 @@
 //! Carries out one backup, and records its result.
 
 use std::{
+    collections::BTreeMap,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
@@ -341,6 +342,11 @@ impl Backup<'_> {
             BackupReason::Archived => owner.unwrap_or_else(|| last_owner(facts)),
             _ => facts.space.owner(),
         });
+        let guests = match reason {
+            // Archives can be older than each share.
+            BackupReason::Archived => BTreeMap::new(),
+            _ => facts.space.numbered_shares(),
+        };
         // A repeated backup of archives has the same moment, and so takes the place of the earlier one.
         let time = earlier.map_or(time, |earlier| earlier.time);
         let good = facts
@@ -372,6 +378,7 @@ impl Backup<'_> {
             time,
             reason: if is_first { BackupReason::Changed } else { reason },
             owner,
+            guests,
             generation,
             files_of,
             problems,

@@ -2,13 +2,13 @@
 
 mod deleted;
 mod edits;
+mod guests;
 mod healing;
 mod history;
 mod lost_home;
 mod places;
 mod returning;
 mod room;
-mod untouched;
 
 use std::{
     fs,

@@ -260,19 +260,6 @@ impl World {
         self.run(server);
     }
 
-    /// Replaces a server by release 0.2.0, as far as its peers can tell: it synchronises, reports that version, and ends
-    /// the streams of homes without a reply. It does not count as up. [`World::restart`] upgrades it again.
-    pub(crate) async fn downgrade(&mut self, server: usize) {
-        self.kill(server).await;
-        self.story.add(format_args!("{} is downgraded", NAMES[server]));
-        self.cluster.start_again(server).unwrap();
-        drop(self.cluster.net(server).unwrap().take_app_streams());
-        let (replica, id) = (self.replica_of(server), self.id(server));
-        let mut status: ServerStatus = replica.record(id.document(), id).unwrap();
-        "0.2.0".clone_into(&mut status.version);
-        replica.publish_record(id.document(), &status).await.unwrap();
-    }
-
     /// Kills a server, and removes it from the cluster.
     pub(crate) async fn remove_server(&mut self, server: usize) {
         self.kill(server).await;

@@ -96,6 +96,14 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
         let port = words::port(&text).map_err(|why| InvalidValue(format!("ports/{name}"), why))?;
         template.ports.insert(name, port);
     }
+    for port in form.private_ports.unwrap_or_default() {
+        let number = template.ports.get(&port).map(|named| named.number);
+        let number = number.or_else(|| port.parse().ok().filter(|number| *number > 0));
+        template.private_ports.insert(number.ok_or_else(|| {
+            let why = format!("`{port:.80}` is no port: use a number, or a name from `ports`");
+            InvalidValue("private_ports".to_owned(), why)
+        })?);
+    }
     for (name, Volume(volume)) in form.volumes {
         if let Some(Bytes(size)) = volume.size {
             template.volume_sizes.insert(name.clone(), size);
@@ -159,6 +167,10 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
 pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
     let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     let list = |set: &BTreeSet<String>| Vec::from_iter(set.iter().cloned());
+    let port_name = |number: &u16| {
+        let named = template.ports.iter().find(|(_, port)| port.number == *number);
+        named.map_or_else(|| number.to_string(), |(name, _)| name.clone())
+    };
     let optional_list = |set: &BTreeSet<String>| (!set.is_empty()).then(|| list(set));
     let time = |seconds: Option<u64>| seconds.map(Duration);
     let volume = |(name, path): (&String, &String)| {
@@ -199,6 +211,7 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         environment: template.environment.clone(),
         ports: template.ports.iter().map(|(name, port)| (name.clone(), port.to_string())).collect(),
         any_port: template.any_port,
+        private_ports: optional_list(&template.private_ports.iter().map(port_name).collect()),
         mounts: template.mounts.clone(),
         volumes: template.volumes.iter().map(volume).collect(),
         network: non_empty(&template.network),

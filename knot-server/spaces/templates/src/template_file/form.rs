@@ -72,6 +72,12 @@ pub(crate) struct Form {
     /// Whether users can open all other ports over HTTP too.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) any_port: bool,
+    /// Ports that owners cannot share, by name or number, such as that of a shell without a password. Only the users
+    /// of a space can open them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<TextForm>>)]
+    #[serde(deserialize_with = "lists::optional_list")]
+    pub(super) private_ports: Option<Vec<String>>,
     /// Bind mounts: directories on the engine's host, by their path in the space. `/srv/data:ro` is read-only. The
     /// host policy must allow them. Not for `local` and `manual`. Supports expressions.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -28,6 +28,11 @@ pub fn lifted(before: &Template, after: &Template) -> Vec<Lifted> {
     add(before.everybody.is_none() && after.everybody.is_some(), "groups", "groups: all");
     add(before.limits_outgoing() && !after.limits_outgoing(), "outgoing", "outgoing: any");
     add(!before.zones.is_empty() && after.zones.is_empty(), "zones", "zones: []");
+    add(
+        !before.private_ports.is_subset(&after.private_ports),
+        "private_ports",
+        "private_ports: []",
+    );
     add(before.retired && !after.retired, "retired", "retired: false");
     add(is_emptied(&before.runtime, &after.runtime), "runtime", "runtime: \"\"");
     add(is_emptied(&before.known_hosts, &after.known_hosts), "known_hosts", "known_hosts: \"\"");
@@ -65,6 +70,7 @@ pub(super) fn stated(form: &Form) -> BTreeSet<String> {
         ("groups", form.groups.is_some()),
         ("outgoing", form.outgoing.is_some()),
         ("zones", form.zones.is_some()),
+        ("private_ports", form.private_ports.is_some()),
         ("retired", form.retired.is_some()),
         ("runtime", form.runtime.is_some()),
         ("known_hosts", form.known_hosts.is_some()),
@@ -108,6 +114,7 @@ mod tests {
             ("outgoing: none", "", "outgoing: any"),
             ("outgoing: [git.example]", "", "outgoing: any"),
             ("zones: ['!abroad']", "zones:", "zones: []"),
+            ("private_ports: [8080]", "", "private_ports: []"),
             ("retired: true", "", "retired: false"),
             ("runtime: runsc", "", "runtime: ''"),
             ("network: closed", "", "network: ''"),

@@ -110,7 +110,7 @@ async fn open_socket(
     }
 }
 
-async fn socket(
+pub(super) async fn socket(
     fixture: &Fixture,
     headers: &[(&'static str, &str)],
 ) -> Result<WebSocketStream<TcpStream>, u16> {

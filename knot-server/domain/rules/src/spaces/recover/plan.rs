@@ -33,7 +33,7 @@ use knot_server_state::{
 };
 
 use super::{already_there, stored_data, warnings, was_never_started};
-use crate::spaces::{former_owners, keeper_reach, place, start::template_deleted};
+use crate::spaces::{before_share, former_owners, keeper_reach, place, start::template_deleted};
 
 /// The recovery of one space.
 pub(crate) struct Plan {
@@ -168,10 +168,12 @@ impl<'a> Planner<'a> {
         Ok(Plan { space: space.id(), from: space.placement, to, files })
     }
 
-    /// Returns an error if the caller may not give a former owner's backup to the current one.
+    /// Returns an error if the caller may not give a former owner's backup to the current one, or is a guest who may
+    /// not have the backup.
     fn check_owner(&self, space: &Doc<Space>, snapshot: &Snapshot) -> Result<(), Problem> {
         if !former_owners::is_withheld(&self.app.replica, self.caller, space, snapshot) {
-            return Ok(());
+            let check = |caller| before_share::check_backup(caller, space, snapshot);
+            return self.caller.map_or(Ok(()), check);
         }
         let detail = format!(
             "cannot recover {}: its backup can have files that a former owner has deleted; wait for its home, \

@@ -2,7 +2,7 @@
 
 use knot_backups::{
     keepers::keeper_of,
-    volumes::{catalogue, gaps},
+    volumes::{audience::follows_share, catalogue, gaps},
 };
 use knot_core::{
     model::{Snapshot, Space},
@@ -29,6 +29,11 @@ pub(super) fn around(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Vec<
     warnings.extend(standing(&app.replica, space).unsaved_work.map(str::to_owned));
     if former_owners::is_private(&app.replica, space, snapshot) {
         warnings.push("the backup can have files that a former owner has deleted".to_owned());
+    }
+    if space.shared_with().any(|guest| !follows_share(space, guest, snapshot)) {
+        warnings.push(
+            "guests get the files that were deleted between this backup and their share".to_owned(),
+        );
     }
     let mut newer = all.iter().take_while(|one| one.reference != snapshot.reference);
     if let Some(keeper) = newer.find_map(|one| keeper_reach::absent_keeper(app, &one.reference)) {

@@ -16,7 +16,7 @@ use knot_server_state::{
 };
 
 use super::{change, expected_engine_id, find, in_use, is_declared};
-use crate::spaces::repository::implied_volumes;
+use crate::spaces::{before_share, repository::implied_volumes};
 
 /// Attaches a volume to a space of the same owner.
 pub async fn attach(
@@ -27,6 +27,7 @@ pub async fn attach(
 ) -> Result<Committed<Volume>, Problem> {
     let volume = find(app, caller, key)?;
     let space = Lookup::new(app).find_for(caller, &space, SpaceAction::Volumes)?;
+    before_share::check_old_files(caller, &space)?;
     if !volume.is_attached(volume.id()) {
         super::refuse_if_retained(app, &volume)?;
     }

@@ -116,9 +116,9 @@ fn the_warning_about_changing_files_names_a_backup_without_them() {
 }
 
 #[test]
-fn a_former_owner_fills_gaps_only_while_a_tree_has_no_other_backup() {
+fn a_former_owner_fills_no_gaps() {
     let by = |user, one| Snapshot { owner: Some(Id::from_uuid(Uuid::from_u128(user))), ..one };
     let lacking = |path: &str| [by(2, snapshot("new", &[path])), by(1, snapshot("former", &[]))];
     assert!(sources_of_first(&lacking(".ssh")).is_empty());
-    assert_eq!(sources_of_first(&lacking("")), ["former"]);
+    assert!(sources_of_first(&lacking("")).is_empty());
 }

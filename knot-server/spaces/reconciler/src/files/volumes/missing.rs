@@ -30,13 +30,17 @@ pub(crate) struct Missing {
 impl Missing {
     /// Returns why the space does not start, and what to do.
     pub(super) fn refusal(&self, space: &Space) -> Failure {
-        let (name, space) = (&self.name, &space.name);
+        let (name, is_gift, space) = (&self.name, !space.former_owners.is_empty(), &space.name);
         let empty =
             format!("start without its files: `knot space start {space} --with-empty-volumes`");
         Failure(match &self.other_platform {
             Some(platform) => format!(
                 "{name} is on platform {platform}, which the template no longer uses: change the \
                  template back, run `knot backup restore {space}`, or {empty}"
+            ),
+            None if is_gift => format!(
+                "{name} has disappeared from the engine, and no backup has it, unless that of a former owner: bring \
+                 it back, ask an admin to recover the space from that backup, or {empty}"
             ),
             None => format!(
                 "{name} has disappeared from the engine, and no backup has it: bring it back, or {empty}"

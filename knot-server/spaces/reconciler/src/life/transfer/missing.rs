@@ -1,8 +1,8 @@
 //! Restores single volumes that have disappeared from the engine, before their space starts.
 
-use knot_backups::volumes::{catalogue, gaps};
+use knot_backups::volumes::{audience, catalogue, gaps};
 use knot_core::{
-    id::{Id, ServerId},
+    id::ServerId,
     model::{BackupReason, Placement, Snapshot, Space, Tree},
     replica::Doc,
 };
@@ -43,7 +43,7 @@ pub(crate) async fn restore_missing(
             continue;
         }
         // The other platform has newer files than any backup may have.
-        let backup = newest_with(context, space.id(), &tree).filter(|_| other_platform.is_none());
+        let backup = newest_with(context, space, &tree).filter(|_| other_platform.is_none());
         let Some(snapshot) = backup else { continue };
         Box::pin(restore(context, space, &tree, &snapshot)).await.map_err(|Failure(why)| {
             Failure(format!(
@@ -58,14 +58,14 @@ pub(crate) async fn restore_missing(
     Ok(())
 }
 
-/// Returns the newest backup that has a tree. One that could not read it to its end comes last.
-fn newest_with(context: &Context, space: Id<Space>, tree: &Tree) -> Option<Snapshot> {
+/// Returns the present owner's newest backup that has a tree. One that could not read it to its end comes last.
+fn newest_with(context: &Context, space: &Doc<Space>, tree: &Tree) -> Option<Snapshot> {
     let (replica, root) = (&context.replica, tree.to_string());
-    let mut all = catalogue::of_space(replica, space);
+    let mut all = catalogue::of_space(replica, space.id());
     all.retain(|one| one.reason != BackupReason::Archived);
     all.sort_by_key(|one| gaps::of(one).missing.contains(root.as_bytes()));
-    let mut all = catalogue::latest_at(replica, space, root.as_bytes()).into_iter().chain(all);
-    all.find(|one| one.roots.contains_key(&root))
+    let mut all = catalogue::latest_at(replica, space.id(), root.as_bytes()).into_iter().chain(all);
+    all.find(|one| one.roots.contains_key(&root) && !audience::is_of_other_owner(space, one))
 }
 
 /// Fills a volume under a new id, so that no start ever finds half of its files.

@@ -2,7 +2,7 @@
 
 use knot_backups::{
     keepers::keeper_of,
-    volumes::{Layers, Repositories, catalogue, gaps},
+    volumes::{Layers, Repositories, audience, catalogue, gaps, lineage},
 };
 use knot_core::{
     agent::files::Item,
@@ -93,18 +93,28 @@ async fn open(
     snapshot: &SnapshotRef,
 ) -> Result<Layers, Failure> {
     let (backups, replica) = (patient(context, space), &context.replica);
+    let among = |all: Vec<Snapshot>| all.into_iter().find(|one| one.reference == *snapshot);
+    let listed =
+        among(catalogue::of_space(replica, space)).or_else(|| among(catalogue::all(replica)));
+    let Some(listed) = listed else { return Ok(backups.open(snapshot).await?.into()) };
     if !backups.has(snapshot).await? {
-        for earlier in catalogue::substitutes(replica, snapshot) {
+        let mut substitutes = catalogue::substitutes(replica, snapshot);
+        retain_allowed(context, space, &listed, &mut substitutes);
+        for earlier in substitutes {
             if is_within_reach(context, &earlier) && backups.has(&earlier.reference).await? {
                 record::warn(context, space, notices::other_backup(earlier.time)).await?;
                 return open_filled(context, space, &earlier).await;
             }
         }
     }
-    let among = |all: Vec<Snapshot>| all.into_iter().find(|one| one.reference == *snapshot);
-    match among(catalogue::of_space(replica, space)).or_else(|| among(catalogue::all(replica))) {
-        Some(listed) => open_filled(context, space, &listed).await,
-        None => Ok(backups.open(snapshot).await?.into()),
+    open_filled(context, space, &listed).await
+}
+
+/// Keeps the snapshots whose files a space may get along with the `chosen` one, which a guest may have chosen.
+fn retain_allowed(context: &Context, space: Id<Space>, chosen: &Snapshot, all: &mut Vec<Snapshot>) {
+    if lineage::last_id(&context.replica, chosen.space) != space {
+        let owner = context.replica.get(space).map(|space| space.owner()).unwrap_or_default();
+        all.retain(|one| audience::may_accompany(one, chosen, owner));
     }
 }
 
@@ -116,6 +126,7 @@ pub(super) async fn open_filled(
 ) -> Result<Layers, Failure> {
     let backups = patient(context, space);
     let mut all = catalogue::of_space(&context.replica, snapshot.space);
+    retain_allowed(context, space, snapshot, &mut all);
     if let Some(why) = gaps::passed_over(snapshot, &all) {
         record::warn(context, space, notices::older_backup(snapshot.time, &why)).await?;
     }

@@ -22,7 +22,6 @@ use knot_core::{
 };
 use knot_engine::{Driver, Instance, Platform};
 use knot_facts::{
-    backups::untouched,
     confinement,
     failure::{Failure, StartFailure},
     logs::Kind,
@@ -112,7 +111,6 @@ impl Worker {
             () = self.cancelled(space) => return Ok(()),
         };
         self.record(attempt.begun(template.as_ref().ok())).await?;
-        untouched::vouch(&self.context.replica, self.space, generation).await?;
         self.context.helpers.interrupt(self.space).await;
         let outcome = match template {
             Ok(template) => self.provision_until_cancelled(&attempt, &template).await,

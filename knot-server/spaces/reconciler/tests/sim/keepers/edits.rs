@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use knot_core::model::Snapshot;
+use knot_core::model::{BackupReason, Snapshot};
 use knot_facts::backups::{SecondCopy, Standing, backlog::Delay, standing};
 use tokio::time::Instant;
 
-use super::{
-    save_on_the_only_keeper,
-    untouched::{is_exact, stop},
-    write_random,
-};
+use super::{save_on_the_only_keeper, write_random};
 use crate::{
     engine::DATA,
     user::files,
@@ -22,6 +18,17 @@ const MOMENT: Duration = Duration::from_secs(4);
 
 fn standing_now(world: &World) -> Standing {
     standing(world.replica(), &world.doc())
+}
+
+/// Stops the space, and returns the backup of that stop.
+pub(super) async fn stop(world: &mut World) -> Snapshot {
+    world.stop().await;
+    let generation = world.status().generation;
+    let is_last =
+        |one: &Snapshot| one.reason == BackupReason::Stopped && one.generation == generation;
+    let last = world.until("the backup", |world| world.backups().into_iter().find(is_last)).await;
+    world.spread().await;
+    last
 }
 
 /// Waits until users are told that the keeper has all files. Returns its snapshot.
@@ -43,7 +50,7 @@ fn a_change_without_a_start_is_unsaved_until_the_backup_that_follows_its_command
         let mut session = world.open_files().await;
         assert!(session.has("old").await);
         world.pass(MOMENT).await;
-        assert!(standing_now(world).shortfall.is_none() && is_exact(world, &last));
+        assert!(standing_now(world).shortfall.is_none());
 
         let before = world.replica().now();
         session.remove("old").await;
@@ -57,15 +64,13 @@ fn a_change_without_a_start_is_unsaved_until_the_backup_that_follows_its_command
         assert!((before..=after).contains(&unsaved.files_time.unwrap()), "{unsaved:?}");
         assert_eq!(unsaved.unsaved_age(after.plus(MOMENT)).map(|age| age >= MOMENT), Some(true));
         assert!(unsaved.shortfall.is_some_and(|one| one.is_owed && !one.is_problem));
-        assert!(world.backups()[0].reference == last.reference && !is_exact(world, &last));
+        assert_eq!(world.backups()[0].reference, last.reference);
 
         session.close().await;
         let closed = Instant::now();
         let next = saved(world).await;
         assert!(closed.elapsed() < Duration::from_secs(30), "the backup has waited");
         assert_eq!(world.read(&next).await.unwrap(), files(&[("third", "third")]));
-        world.spread().await;
-        assert!(is_exact(world, &next) && !is_exact(world, &last));
     });
 }
 

@@ -10,7 +10,7 @@ use knot_backups::{
 use knot_core::{
     id::Id,
     model::{
-        BackupReason, Ownership, Snapshot, SnapshotRef, Source, Space, SpaceBackups, Template,
+        BackupReason, Ownership, Snapshot, SnapshotRef, Source, Space, SpaceBackups, Template, User,
     },
 };
 use knot_facts::backups::{SecondCopy, last_backup, second_copy};
@@ -178,6 +178,16 @@ impl World {
         self.request("a change of owner", |edit| {
             let (term, user) = (edit.ownership.term + 1, Id::from_uuid(uuid::Uuid::max()));
             Space::begin_ownership(edit, Ownership { term, user }, 0);
+        })
+        .await;
+    }
+
+    /// Shares the space with a user.
+    pub(crate) async fn share(&self, user: Id<User>) {
+        self.request("a share", move |edit| {
+            Space::number_share(edit, user);
+            let ownership = edit.ownership;
+            edit.put(Space::shares, &user, ownership);
         })
         .await;
     }

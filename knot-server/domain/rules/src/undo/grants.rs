@@ -1,0 +1,50 @@
+//! Undeletes a space without its shares and shared ports. A server that is cut off may have ended any of them, and that
+//! removal would never reach the new id.
+
+use knot_core::{
+    id::Id,
+    model::{PortAccess, Space, User},
+    replica::Replica,
+};
+use knot_rights::grants_hold;
+
+use super::{fields::set, undelete::Plan};
+
+/// Names the grants that a space had, and keeps the new one [apart](Space::is_apart) if guests may have changed its files.
+pub(super) fn leave_out(replica: &Replica, old: &Space, plan: &mut Plan<Space>) {
+    let has_shares = !old.shares.is_empty();
+    if has_shares {
+        set(&mut plan.fields, Space::had_guests, true);
+    }
+    // Without the shares, a consent that one of them has ended would count again. One for guests ends with them.
+    let is_own = old.valid_consent().is_some_and(|consent| consent.shared_with.is_empty());
+    if !is_own {
+        plan.fields.remove(Space::consent.key());
+    }
+    if !grants_hold(replica, old) {
+        return;
+    }
+    let names = |users: Vec<Id<User>>| {
+        let mut names =
+            Vec::from_iter(users.into_iter().filter_map(|id| Some(replica.get(id)?.name.clone())));
+        names.sort();
+        (!names.is_empty()).then(|| names.join(", "))
+    };
+    plan.notes
+        .extend(names(old.shared_with().collect()).map(|guests| {
+            format!("It is no longer shared with {guests}: see `knot space share`.")
+        }));
+    plan.notes.extend(old.port_access.keys().filter_map(|port| {
+        let visitors = match old.access_to_port(port) {
+            PortAccess::Owner => return None,
+            PortAccess::Named => names(old.guests_of_port(port))?,
+            PortAccess::SignedIn => "all signed-in users".to_owned(),
+            PortAccess::Public => "the public".to_owned(),
+        };
+        Some(format!("Port {port} is no longer shared with {visitors}: see `knot port share`."))
+    }));
+    if !is_own && old.valid_consent().is_some() {
+        let note = "It gets its owner's secrets only after `knot space consent`.";
+        plan.notes.push(note.to_owned());
+    }
+}

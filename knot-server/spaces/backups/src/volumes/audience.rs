@@ -1,0 +1,70 @@
+//! Whose a snapshot is, and which guests may have it. It can have files that were deleted before a gift or a share.
+//!
+//! A snapshot names the owner and the shares that its writer knew before it read the first file. So it began after
+//! them, whatever the clocks say, and even if they were made on a server that had not heard of earlier snapshots.
+
+use std::iter::successors;
+
+use knot_core::{
+    id::Id,
+    model::{Snapshot, Space, User},
+    replica::Doc,
+};
+
+/// Maximum number of ids of one user that are followed. Each undelete adds one.
+const MAX_IDS: usize = 16;
+
+/// Returns whether a user has, or has got by an undelete, the id `now`.
+pub fn is_same_user(user: Id<User>, now: Id<User>) -> bool {
+    let ids = successors(Some(user), |id| Some(Doc::<User>::successor_id(*id)));
+    ids.take(MAX_IDS).any(|id| id == now)
+}
+
+/// Returns whether a snapshot began under another owner than the present one of a space.
+pub fn is_of_other_owner(space: &Space, snapshot: &Snapshot) -> bool {
+    snapshot.owner.is_some_and(|user| !is_same_user(user, space.owner()))
+}
+
+/// Returns whether a snapshot began after the present share of a space with a user.
+pub fn follows_share(space: &Doc<Space>, guest: Id<User>, snapshot: &Snapshot) -> bool {
+    // An undeleted space counts its shares from the beginning.
+    snapshot.space == space.id() && snapshot.guests.get(&guest) == Some(&space.share_number(guest))
+}
+
+/// Returns whether a space of `user` that was created from a snapshot may get files of an `earlier` one too.
+pub fn may_accompany(earlier: &Snapshot, snapshot: &Snapshot, user: Id<User>) -> bool {
+    let is_guest = snapshot.guests.contains_key(&user);
+    // Another user may have got the new space from any of the guests.
+    let mut shares = snapshot.guests.iter().filter(|(guest, _)| !is_guest || **guest == user);
+    snapshot.owner == Some(user)
+        || shares.all(|(guest, number)| {
+            earlier.space == snapshot.space && earlier.guests.get(guest) == Some(number)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn the_copy_of_a_guest_gets_nothing_from_before_the_share() {
+        let [anna, bert, carl, dora] = [1, 2, 3, 4].map(|n| Id::from_uuid(Uuid::from_u128(n)));
+        let with = |guests: &[(Id<User>, u64)]| Snapshot {
+            owner: Some(anna),
+            guests: guests.iter().copied().collect(),
+            ..Snapshot::default()
+        };
+        let chosen = with(&[(bert, 2), (carl, 1)]);
+        let allowed = |earlier: Snapshot| {
+            [anna, bert, carl, dora].map(|user| may_accompany(&earlier, &chosen, user))
+        };
+        assert_eq!(allowed(chosen.clone()), [true; 4]);
+        assert_eq!(allowed(with(&[(bert, 2)])), [true, true, false, false]);
+        let of_earlier_id = Snapshot { space: Id::from_uuid(Uuid::max()), ..chosen.clone() };
+        for earlier in [with(&[]), with(&[(bert, 1)]), of_earlier_id] {
+            assert_eq!(allowed(earlier), [true, false, false, false]);
+        }
+    }
+}
