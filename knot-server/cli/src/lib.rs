@@ -14,6 +14,7 @@ use serde_json::json;
 use self::arguments::{Arguments, Command, Parsed, Server, Space};
 use self::context::Context;
 use self::failure::Failure;
+pub use self::invitations::invitation_table;
 
 // First, so that its macros replace those of the standard library in all other modules.
 #[macro_use]
@@ -54,6 +55,7 @@ pub mod help;
 mod host_policy;
 mod input;
 mod inside;
+mod invitations;
 mod keepers;
 mod keys;
 mod lasting;
@@ -194,6 +196,10 @@ async fn dispatch(context: &Context, command: Command) -> Result<u8, Failure> {
         Command::Port(command) => ports::run(context, command).await,
         Command::PortForward(options) => port_forward::run(context, options).await,
         Command::Server(Server::Ls) => listings::servers(context).await,
+        Command::Server(Server::Invitations) => invitations::list(context).await,
+        Command::Server(Server::Revoke { invitation }) => {
+            invitations::revoke(context, invitation).await
+        }
         Command::Server(Server::WritePolicy { number }) => write_policy::run(context, number).await,
         Command::Describe(command) => {
             command.run(definition()).map_err(Failure::local).and_then(|text| output::print(&text))

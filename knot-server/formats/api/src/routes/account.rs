@@ -51,16 +51,16 @@ routes! {
 
     "keys" {
         LIST_KEYS = Get "/me/keys" => SshKeys { keys: SshKey } by ["fingerprint"];
-        ADD_KEY = Post "/me/keys", action("add-key", "add an SSH key");
+        ADD_KEY = Post "/me/keys", action("add-key", "add SSH key {keys}");
         REMOVE_MY_KEY = Delete "/me/keys/{key}",
-            action("remove-key", "remove an SSH key of {owner}"),
+            action("remove-key", "remove SSH key {key} of {owner}"),
             describe(&[("key", "The key's fingerprint, `SHA256:…`, or its label.")]);
         GET_GATEWAYS = Get "/ssh";
         LIST_AUTHORITIES = Get "/authorities" => SshKeys;
         ADD_AUTHORITY = Post "/authorities",
-            action("add-authority", "add an SSH certificate authority");
+            action("add-authority", "add SSH certificate authority {keys}");
         REMOVE_AUTHORITY = Delete "/authorities/{fingerprint}",
-            action("remove-authority", "remove an SSH certificate authority");
+            action("remove-authority", "remove SSH certificate authority {key}");
     }
 
     "secrets" {

@@ -9,6 +9,7 @@ use knot_core::{
     replica::{Committed, Doc},
 };
 use knot_facts::{current, indexes::volumes_of};
+use knot_server_monitoring::activity::notes::note_document;
 use knot_server_state::{
     access::{Caller, Lookup, lookup::volume_owner, permissions::SpaceAction},
     app::{App, cluster::server_name},
@@ -124,6 +125,9 @@ async fn mounted_at(app: &App, space: &Doc<Space>, path: &str) -> Option<String>
 /// Detaches a volume from its space.
 pub async fn detach(app: &App, caller: &Caller, key: &str) -> Result<Committed<Volume>, Problem> {
     let volume = find(app, caller, key)?;
+    if !volume.space.uuid().is_nil() {
+        note_document(&app.replica, "space", volume.space);
+    }
     if is_declared(&volume) && volume.dropped {
         return change(app, caller, &volume, |edit| edit.set(Volume::path, String::new())).await;
     } else if is_declared(&volume) {
