@@ -105,6 +105,14 @@ pub struct Space {
     /// it has failed.
     #[serde(default)]
     pub enterable: bool,
+    /// Whether the space is or was shared, and its owner has not consented since. It then starts without its owner's
+    /// secrets and its secret parameters, and on a network of its own.
+    #[serde(default)]
+    pub apart: bool,
+    /// Whether the users with whom the space is shared cannot enter it yet, because it has started with its owner's
+    /// secrets or network. A restart ends that, and so does the owner's consent.
+    #[serde(default)]
+    pub awaits_restart: bool,
     /// The reason for the observed state, if there is one. Always set if the state is `failed`.
     pub cause: Option<String>,
     /// The parts of `cause` that say where its files are. They report no failure.

@@ -33,7 +33,7 @@ use russh::{keys as ssh, server};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::TaskTracker;
 
-pub use knot_ssh::Entry;
+pub use knot_ssh::{Entry, leads_to_agent};
 
 pub use self::connector::{RunChange, SpaceConnector};
 use self::{

@@ -3,10 +3,13 @@
 use futures_util::future::BoxFuture;
 use knot_core::{agent::Open, net::liveness::PATIENCE};
 use knot_lasting::{Budget, Link, Redial, Request, Stream, keep};
-use knot_server_rules::spaces::lasting::{Attachment, Right, attach};
+use knot_server_rules::{
+    secrets::ssh_agent,
+    spaces::lasting::{Attachment, Right, attach},
+};
 use knot_server_state::app::{ReachError, agent_stream};
-use knot_ssh::{Abortable, Entry, OpenError, ProgressFn, Session, Space};
-use tokio_util::task::TaskTracker;
+use knot_ssh::{Abortable, Entry, OpenError, ProgressFn, Session, Space, leads_to_agent};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
 use super::connector::SpaceConnector;
@@ -54,6 +57,11 @@ impl Space for Streams {
 impl Streams {
     async fn open_lasting(&self, open: &Open) -> Result<Session, OpenError> {
         let connector = self.connector.clone();
+        let (user, space, is_agent) =
+            (connector.caller.user, connector.space(), leads_to_agent(open));
+        if is_agent && let Some(why) = ssh_agent::refusal(&connector.app.replica, user, space) {
+            return Err(OpenError::failed(why.to_owned()));
+        }
         let holder = Right::Ssh.holder(&connector.caller);
         let request = Request::Begin { holder, patience: PATIENCE.as_secs() };
         let attached = attach(&connector.app, connector.space(), &request).await;
@@ -62,11 +70,25 @@ impl Streams {
             Attachment::Refused(why) => return Err(OpenError::failed(why)),
         };
         let (stream, reader, writer) = Stream::client(open.clone(), &self.budget);
+        let refused = CancellationToken::new();
+        let watched = refused.clone();
         self.tasks.spawn(async move {
             let connector = &connector;
-            keep(&stream, first, PATIENCE, move |attempt| resume(connector, id, attempt)).await;
+            // The stream is kept afterwards, so that the space learns of its end.
+            let watch = async {
+                ssh_agent::refused(&connector.app.replica, user, space).await;
+                watched.cancel();
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                () = keep(&stream, first, PATIENCE, move |attempt| resume(connector, id, attempt)) => {}
+                () = watch, if is_agent => {}
+            }
         });
-        Session::lasting(open, reader, writer).await
+        match is_agent {
+            true => Session::lasting(open, Abortable::new(reader, refused), writer).await,
+            false => Session::lasting(open, reader, writer).await,
+        }
     }
 }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 use knot_core::{
     id::{DocId, Id, Kind},
     model::{Authority, Group, Role, Server, SessionKey, Space, Template, Token, User},
-    replica::Changed,
+    replica::{Changed, Doc},
     schema::Entity as _,
 };
+use knot_facts::guests;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -87,7 +88,10 @@ impl Caller {
 
     /// Waits until the credential is no longer valid, or the user may no longer see a space.
     pub async fn sight_revoked(&self, app: &App, space: Id<Space>) {
-        self.until_revoked(app, Some(space), || self.still(app, space, permissions::may_see)).await;
+        self.until_revoked(app, Some(space), || {
+            self.still(app, space, |now, space| permissions::may_see(now, space))
+        })
+        .await;
     }
 
     /// Waits until the credential is no longer valid.
@@ -95,7 +99,7 @@ impl Caller {
         self.until_revoked(app, None, || self.now(app).is_some()).await;
     }
 
-    fn still(&self, app: &App, space: Id<Space>, may: impl Fn(&Self, &Space) -> bool) -> bool {
+    fn still(&self, app: &App, space: Id<Space>, may: impl Fn(&Self, &Doc<Space>) -> bool) -> bool {
         // A deleted space remains accessible until its home has removed it.
         let space = app.replica.get(space).or_else(|| app.replica.deleted(space));
         let now = self.now(app);
@@ -103,12 +107,12 @@ impl Caller {
     }
 
     async fn until_revoked(&self, app: &App, space: Option<Id<Space>>, holds: impl Fn() -> bool) {
-        // Records, such as the state of each space, change far more often and grant nothing.
+        // The record of the space tells whether guests may enter it. Other records grant nothing.
         let mut changes = app.replica.watch_where(move |changed| match changed {
             Changed::Document(doc) => {
                 KINDS.contains(&doc.kind) || space.map(DocId::from) == Some(doc)
             }
-            Changed::Record(_) => false,
+            Changed::Record(subject) => space.map(DocId::from) == Some(subject),
         });
         let mut ticks = tokio::time::interval(RECHECK_INTERVAL);
         while holds() {
@@ -148,7 +152,13 @@ pub(super) fn why_excluded(
         (Some(before), Some(now)) if before.is_guest && !now.is_guest => {
             "the space is no longer shared with you: ask its owner"
         }
-        _ => "you no longer have access to the space: ask its owner or an admin",
+        _ => {
+            let shared = app.replica.get(space).filter(|space| space.is_shared_with(user));
+            shared.and_then(|space| guests::obstacle(&app.replica, &space, user)).map_or(
+                "you no longer have access to the space: ask its owner or an admin",
+                guests::Obstacle::message,
+            )
+        }
     }
 }
 
