@@ -50,7 +50,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         changes: limits::Changes,
     },
-    /// End all access of a user, until you enable the user again
+    /// End all access of a user and stop the user's spaces, until you enable the user again
     Disable {
         /// Name or id of the user
         name: String,
@@ -58,12 +58,15 @@ pub(crate) enum Command {
         #[arg(long, value_name = "TEXT", default_value = "")]
         reason: String,
     },
-    /// Give a disabled user access again
+    /// Give a disabled user access again; sessions stay ended, and spaces stay stopped
     Enable {
         /// Name or id of the user
         name: String,
     },
-    /// Void a user's credentials, and print a link on which the user chooses a new password
+    /// Void a user's credentials, secrets and shares, and print a link on which the user chooses a new password
+    ///
+    /// It ends the password, sessions, API tokens, SSH keys, second factor, passkeys, secrets and dotfiles. The user's
+    /// spaces lose their shares, offers, shared ports, consents and secret parameters. You cannot undo this.
     Reset {
         /// Name or id of the user
         name: String,
@@ -136,7 +139,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 client.send(&routes::DISABLE_USER.at([&name]), Body::Json(&request)).await?;
             context.output.show(&user.raw, |_| {
                 let name = clean(&user.value.name);
-                format!("Disabled {name}; each server ends all access as soon as it learns of it\n")
+                format!("Disabled {name}; each server ends all access, and stops the user's spaces, as soon as it learns of it\n")
             })
         }
         Command::Enable { name } => {
@@ -145,12 +148,16 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             context.output.show(&user.raw, |_| format!("Enabled {}\n", clean(&user.value.name)))
         }
         Command::Reset { name, keep_keys, keep_second_factor } => {
-            let void = match keep_keys {
-                true => "password, sessions and API tokens",
-                false => "password, sessions, API tokens and SSH keys",
+            let void = match (keep_keys, keep_second_factor) {
+                (true, true) => "password, sessions and API tokens",
+                (true, false) => "password, second factor, passkeys, sessions and API tokens",
+                (false, true) => "password, sessions, API tokens and SSH keys",
+                (false, false) => {
+                    "password, second factor, passkeys, sessions, API tokens and SSH keys"
+                }
             };
             let done = format!(
-                "{}'s {void} are no longer valid, nor are the user's secrets, dotfiles, shares, offers and public ports",
+                "{}'s {void} are no longer valid, nor are the user's secrets, dotfiles, shares, offers, shared ports, consents and secret parameters",
                 clean(&name)
             );
             let target = routes::RESET_USER.at([&name]);
@@ -286,6 +293,7 @@ async fn show(context: &Context, client: &Client, name: &str) -> Result<(), Fail
 
 fn state(user: &User) -> Cell {
     match user.disabled.as_deref() {
+        None if user.reset => Cell::coloured("reset", Some(Colour::Busy)),
         None if user.invited => Cell::coloured("invited", Some(Colour::Busy)),
         None => Cell::coloured("active", Some(Colour::Good)),
         Some("") => Cell::coloured("disabled", Some(Colour::Bad)),

@@ -91,6 +91,8 @@ pub struct UserRow {
     pub disabled: Option<String>,
     /// Whether the user has chosen a password.
     pub has_password: bool,
+    /// Whether the user has none because of an admin's reset.
+    pub is_reset: bool,
     /// The name of the identity provider that manages the account.
     pub provider: Option<String>,
     /// The full name and the email address, as far as the identity provider has sent them.
@@ -136,6 +138,7 @@ impl UserRow {
     pub(super) fn status(&self) -> Option<Status> {
         match (&self.disabled, self.has_password || self.provider.is_some()) {
             (Some(_), _) => Some(Status::DISABLED),
+            (None, false) if self.is_reset => Some(Status::RESET),
             (None, false) => Some(Status::INVITED),
             (None, true) => (!self.excess().is_empty()).then_some(Status::OVER_LIMIT),
         }
@@ -238,6 +241,7 @@ fn user_row(app: &App, user: &Doc<User>) -> UserRow {
         usage: limits::of(app, user).usage,
         disabled: shown.disabled,
         has_password: user.password().is_some(),
+        is_reset: shown.reset,
         provider: shown.provider,
         contact: contact.join(", "),
         protection: protection(app, user),

@@ -23,6 +23,8 @@ impl Status {
     pub const DISABLED: Self = Self::new("warning", "ban", "Disabled");
     /// The user has not chosen a password yet.
     pub const INVITED: Self = Self::new("info", "link", "Invited");
+    /// The user has not chosen a password since an admin's reset.
+    pub const RESET: Self = Self::new("info", "link", "Password reset");
 
     /// The user's spaces use more than a limit allows.
     pub const OVER_LIMIT: Self = Self::new("warning", "warning", "Over limit");

@@ -5,6 +5,7 @@ pub mod credentials;
 use knot_api::User;
 use knot_core::{model, replica::Doc};
 use knot_server_rules::accounts::groups;
+use knot_server_rules::accounts::users::is_invited;
 use knot_server_state::{access::rights, app::App, auth::roles::role_names};
 
 /// Returns a user in the API's form.
@@ -26,7 +27,8 @@ pub fn to_api(app: &App, user: &Doc<model::User>) -> User {
         disabled: user.disabled.values().next().cloned(),
         time_zone,
         provider: groups::provider_name(app, user.provider),
-        invited: knot_server_rules::accounts::users::is_invited(&app.replica, user),
+        invited: is_invited(&app.replica, user),
+        reset: is_invited(&app.replica, user) && user.takeover_count() > 0,
         git_name: user.author_name(),
         git_email: user.author_email(),
         dotfiles: user.valid_dotfiles().map(str::to_owned),

@@ -89,6 +89,7 @@ fn row() -> UserRow {
         usage: usage(),
         disabled: Some(text()),
         has_password: true,
+        is_reset: false,
         provider: Some(text()),
         contact: text(),
         ..UserRow::default()
@@ -133,6 +134,7 @@ pub(crate) fn account() -> AccountPage {
         disabled: None,
         time_zone: text(),
         invited: false,
+        reset: false,
         provider: Some(text()),
         git_name: text(),
         git_email: text(),

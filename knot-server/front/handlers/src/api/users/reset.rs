@@ -25,6 +25,9 @@ handlers! {
     /// keeps them, SSH keys and the second factor. The user then chooses a password on the page of the
     /// returned link.
     ///
+    /// It also ends the user's secrets and dotfiles, and the shares, offers, shared ports, consents and secret parameters
+    /// of the user's spaces.
+    ///
     /// Requires the permission `users`, and all permissions of the user.
     RESET_USER => reset {
         request_body = ResetUser,
