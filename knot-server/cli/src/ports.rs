@@ -200,7 +200,7 @@ pub(crate) async fn forward(
     let number = port.to_string();
     let response: ApiResponse<Space> = match &to {
         Some((other, to)) => {
-            let request = SetForward { space: other.clone(), port: *to };
+            let request = SetForward { space: other.clone(), port: *to, exists: None };
             client.send(&routes::SET_FORWARD.at([space, &number]), Body::Json(&request)).await?
         }
         None => client.send(&routes::REMOVE_FORWARD.at([space, &number]), EMPTY).await?,

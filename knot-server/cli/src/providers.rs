@@ -134,6 +134,7 @@ impl Settings {
             new_users: self.new_users,
             second_factor: self.second_factor,
             roles: (!self.roles.is_empty()).then_some(self.roles),
+            ..EditProvider::default()
         })
     }
 }

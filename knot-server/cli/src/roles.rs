@@ -33,7 +33,7 @@ pub(crate) enum Command {
     /// List roles
     #[command(visible_alias = "list")]
     Ls,
-    /// Create a role, or replace its permissions and description
+    /// Create a role, or replace its permissions
     #[command(after_help = PERMISSIONS)]
     Set {
         /// Name of the role
@@ -42,8 +42,8 @@ pub(crate) enum Command {
         #[arg(long = "permission", value_name = "PERMISSION", required = true)]
         permissions: Vec<String>,
         /// Description of the role
-        #[arg(long, value_name = "TEXT", default_value = "")]
-        description: String,
+        #[arg(long, value_name = "TEXT")]
+        description: Option<String>,
     },
     /// Make a role count only for users who have signed in with a second factor; also works for
     /// built-in roles
@@ -67,7 +67,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     match command {
         Command::Ls => list(context).await,
         Command::Set { name, permissions, description } => {
-            let request = SetRole { description, permissions };
+            let request = SetRole {
+                description,
+                permissions: Some(permissions),
+                permissions_before: None,
+                exists: None,
+            };
             let target = routes::SET_ROLE.at([&name]);
             let response: ApiResponse<Role> =
                 context.client()?.send(&target, Body::Json(&request)).await?;

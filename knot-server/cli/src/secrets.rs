@@ -106,7 +106,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Edit { name, value, scope, user, holder } => {
             let value = if value { Some(read_value().await?) } else { None };
-            let request = EditSecret { user, value, scope };
+            let request = EditSecret { user, value, scope, scope_before: None };
             let target = holder.one(routes::CHANGE_SECRET, routes::CHANGE_DEPLOY_KEY, &name);
             let response: ApiResponse<Secret> = client.send(&target, Body::Json(&request)).await?;
             context.output.show(&response.raw, |_| summary("Changed", &response.value))
@@ -193,7 +193,8 @@ pub(crate) async fn git(context: &Context, git: Git) -> Result<(), Failure> {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SpaceCommand {
-    /// Let a space use your secrets, after it was shared, given to you, or created from a pull request
+    /// Let a space use your secrets, after it was shared, given to you, or created from a pull request or an
+    /// unknown repository
     ///
     /// It can then use your forwarded SSH agent too. From its next start on, a space that is or was shared also gets its
     /// secret parameters, and reaches your other spaces. So can everybody with whom it is shared now.

@@ -23,6 +23,9 @@ pub(crate) enum Command {
         /// Seal the value: it is never shown again
         #[arg(long)]
         secret: bool,
+        /// Show the new value, although the variable was a secret
+        #[arg(long, conflicts_with = "secret")]
+        plain: bool,
         /// Description of the variable
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
@@ -41,12 +44,14 @@ pub(crate) enum Command {
 /// Runs a subcommand.
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
-        Command::Set { name, value, zones, secret, description } => {
+        Command::Set { name, value, zones, secret, plain, description } => {
             let value = match value {
                 Some(value) => value,
                 None => read()?,
             };
-            let request = SetVariable { value, secret, zones, description };
+            let secret = (secret || plain).then_some(secret);
+            let request =
+                SetVariable { value: Some(value), secret, exists: None, zones, description };
             let target = routes::SET_VARIABLE.at([&name]);
             let response: ApiResponse<Variable> =
                 context.client()?.send(&target, Body::Json(&request)).await?;

@@ -6,6 +6,7 @@
 //!
 //! Scripts, jobs and read-mes merge by line, and clash only if both edits change the same lines.
 
+pub(crate) mod list;
 pub(crate) mod text;
 
 use std::collections::BTreeMap;

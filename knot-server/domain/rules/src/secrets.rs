@@ -5,6 +5,8 @@ pub mod consent;
 pub mod ssh_agent;
 mod values;
 
+use std::collections::BTreeSet;
+
 use knot_api::{AddSecret, EditSecret};
 use knot_core::{
     id::Id,
@@ -29,6 +31,7 @@ use knot_server_state::{
 use uuid::Uuid;
 
 use self::values::{Scope, invalid};
+use crate::merge;
 
 /// Maximum number of secrets of a user or a template.
 const MAX_SECRETS: usize = 100;
@@ -126,8 +129,12 @@ impl<'a> Vault<'a> {
         let login = wanted.user.map(|user| values::login(kind, &user)).transpose()?;
         let value =
             wanted.value.map(|text| self.seal(id, kind, &secret.name, &text)).transpose()?;
-        let scope =
-            wanted.scope.map(|scope| Scope::parse(app, caller, kind, &scope, Some(&secret)));
+        let before = wanted.scope_before.map(BTreeSet::from_iter);
+        let scope = wanted.scope.map(|scope| {
+            let now = BTreeSet::from_iter(show(app, &secret).into_iter().flat_map(|one| one.scope));
+            let scope = merge::list::merged(&now, before.as_ref(), BTreeSet::from_iter(scope));
+            Scope::parse(app, caller, kind, &Vec::from_iter(scope), Some(&secret))
+        });
         let scope = scope.transpose()?;
         let edit = app.edit(id, caller.author(), move |edit| {
             if let Some(login) = login {

@@ -181,6 +181,24 @@ pub fn check_label(label: &str) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Returns an error if a request expects to create something that exists, or to change something that does not.
+pub fn check_exists(
+    kind: &str,
+    name: &str,
+    expected: Option<bool>,
+    exists: bool,
+) -> Result<(), Problem> {
+    match (expected, exists) {
+        (Some(false), true) => {
+            let detail =
+                format!("the {kind} {name} already exists: change it, or choose another one");
+            Err(Problem::new(Code::NameTaken, detail).of_field("name"))
+        }
+        (Some(true), false) => Err(Problem::not_found(kind, name)),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -164,4 +164,7 @@ pub struct SetForward {
     pub space: String,
     /// The other space's port.
     pub port: u16,
+    /// With `false`, an existing forward of the port is not replaced. With `true`, a missing one is not created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exists: Option<bool>,
 }

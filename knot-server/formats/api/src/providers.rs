@@ -95,6 +95,9 @@ pub struct EditProvider {
     /// The audiences that an ID token may name in addition to the client id. None by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audiences: Option<Vec<String>>,
+    /// The list that the client had read. With it, only the differences to `audiences` are saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audiences_before: Option<Vec<String>>,
     /// Whether a first sign-in creates an account. Off by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new_users: Option<bool>,
@@ -104,6 +107,9 @@ pub struct EditProvider {
     /// The names of the roles that users get with their account. The role `user` by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<String>>,
+    /// The list that the client had read. With it, only the differences to `roles` are saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roles_before: Option<Vec<String>>,
 }
 
 /// An account to create for a user of an identity provider.

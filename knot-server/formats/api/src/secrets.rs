@@ -116,6 +116,9 @@ pub struct EditSecret {
     /// The complete new scope.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Vec<String>>,
+    /// The list that the client had read. With it, only the differences to `scope` are saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope_before: Option<Vec<String>>,
 }
 
 /// How far a space may use its owner's secrets.

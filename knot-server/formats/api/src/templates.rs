@@ -332,11 +332,15 @@ pub struct Variables {
 /// The new value of a variable.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct SetVariable {
-    /// The value.
-    pub value: String,
-    /// Whether it is a secret. Its value is encrypted and never shown again.
-    #[serde(default)]
-    pub secret: bool,
+    /// The value. Only with `exists: true` may it be left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// Whether it is a secret. Its value is encrypted and never shown again. If left out, a secret stays one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<bool>,
+    /// With `false`, an existing variable of this name and zones is not replaced. With `true`, a missing one is not created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exists: Option<bool>,
     /// The zones in which it applies; empty for all.
     #[serde(default)]
     pub zones: Vec<String>,

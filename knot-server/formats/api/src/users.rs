@@ -114,6 +114,9 @@ pub struct EditUser {
     /// The names of all roles that the user should have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<String>>,
+    /// The list that the client had read. With it, only the differences to `roles` are saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roles_before: Option<Vec<String>>,
 }
 
 /// Why a user is disabled.
@@ -327,11 +330,18 @@ pub struct Roles {
 /// A role to create, or the new content of an existing one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SetRole {
-    /// What it is for.
-    #[serde(default)]
-    pub description: String,
-    /// The names of the permissions that it grants.
-    pub permissions: Vec<String>,
+    /// What it is for. If left out, it stays as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+    /// The names of the permissions that it grants. Only with `exists: true` may they be left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub permissions: Option<Vec<String>>,
+    /// The list that the client had read. With it, only the differences to `permissions` are saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub permissions_before: Option<Vec<String>>,
+    /// With `false`, an existing role is not replaced. With `true`, a missing one is not created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exists: Option<bool>,
 }
 
 /// A group of users. Templates can be restricted to groups, and a group can have roles.

@@ -125,8 +125,7 @@ impl ChosenRepository {
         serde_json::to_string(&new).unwrap_or_default()
     }
 
-    /// Returns a part of the form's id. Another repository gets a new form, without the token that was
-    /// typed for this one.
+    /// Returns a part of the form's id. Another repository gets a new form.
     pub(super) fn key(&self) -> String {
         digest((self.request() + self.source.url.http_user().unwrap_or_default()).as_bytes())
     }

@@ -2,7 +2,8 @@
 //
 //   data-method, data-path   method and path; `{name}` in the path stands for the field of that name, and an empty
 //                            query parameter is left out
-//   data-changed             send only changed fields, and those with data-always
+//   data-changed             send only changed fields, and those with data-always. Without data-heads, a changed list
+//                            `a` comes with `a_before`, so that the server saves only the differences
 //   data-heads               the state that the form was loaded from; later edits of others are kept (clash.js)
 //   data-ask                 id of a dialog to confirm first; data-name and the fields fill in its text
 //   data-once                the request is repeated after a lost response, and takes effect once (repeat.js)
@@ -124,7 +125,7 @@ function collectBody(form) {
     else if (as === "json") body[name] = JSON.parse(value);
     else if (as === "merge") Object.assign(body, JSON.parse(value));
     else if (as === "time-zone") body[name] = Intl.DateTimeFormat().resolvedOptions().timeZone;
-    else if (as === "words") body[name] = value.split(/[\s,]+/).filter(Boolean);
+    else if (as === "words") addWords(body, form, control);
     else if (as === "each") (body[name] ??= []).push(value);
     else if (as === "optional" && value) body[name] = value;
     else if (as === "number" && value) body[name] = Number(value);
@@ -150,6 +151,24 @@ function addList(body, form, control, changedOnly) {
   const boxes = [...form.querySelectorAll(`[name="${control.name}"]`)];
   if (changedOnly && !boxes.some(isChanged)) return;
   body[control.name] = boxes.filter((box) => box.checked).map((box) => box.value);
+  if (sendsEarlierLists(form)) body[`${control.name}_before`] = boxes.filter((box) => box.defaultChecked).map((box) => box.value);
+}
+
+/**
+ * Adds the words of a text field as a list.
+ * @param {Record<string, unknown>} body
+ * @param {HTMLFormElement} form
+ * @param {HTMLInputElement} control
+ */
+function addWords(body, form, { name, value, defaultValue }) {
+  const [now, before] = [value, defaultValue].map((text) => text.split(/[\s,]+/).filter(Boolean));
+  body[name] = now;
+  if (sendsEarlierLists(form)) body[`${name}_before`] = before;
+}
+
+/** @param {HTMLFormElement} form */
+function sendsEarlierLists({ dataset }) {
+  return dataset.changed !== undefined && dataset.heads === undefined;
 }
 
 // An empty field means no value: a new space gets the template's default, and an existing one loses its value.

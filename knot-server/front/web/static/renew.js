@@ -1,5 +1,6 @@
 // Refreshes the page: fetches it again, and morphs the elements that have data-renew. So only the server decides what a
-// page looks like. Elements with data-own, and forms with unsaved input, stay as they are.
+// page looks like. Elements with data-own, and forms with unsaved input, stay as they are. A control with
+// data-for loses its input when that attribute changes: a token is only for the address that it was typed for.
 //
 // Afterwards, the document receives the event `renewed`.
 
@@ -88,6 +89,7 @@ function morph(page, forced) {
 
 function mayMorph(old, next, forced) {
   if (forced.length === 0 && old.isEqualNode(next)) return false;
+  if (old instanceof HTMLInputElement && old.dataset.for !== next.dataset?.for) old.value = "";
   if (old.matches("[data-own], dialog[open], [role=search] input:focus, [form]:focus")) return false;
   if (forced.some((element) => element.contains(old))) return true;
   if (old.ariaBusy === "true") return false;

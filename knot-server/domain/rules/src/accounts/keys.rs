@@ -3,7 +3,7 @@
 //!
 //! An authority can become every user. So only those who may do everything can change their list.
 
-use knot_api::AddKey;
+use knot_api::{AddKey, KeyRestriction};
 use knot_core::{
     id::Id,
     model::{Authority, Restriction, User, UserKey},
@@ -26,7 +26,7 @@ use super::{restriction, token_keys, users};
 /// Maximum number of keys per user.
 const MAX_KEYS: usize = 64;
 
-/// Adds an SSH key to the caller's account, or replaces its label and restriction. A key that ends with an API
+/// Adds an SSH key to the caller's account, or replaces its label, and the limits that the request names. A key that ends with an API
 /// token still does so. Returns the restriction that it gets.
 pub async fn add(
     app: &App,
@@ -48,6 +48,9 @@ pub async fn add(
             Code::KeyTaken,
             "another user has this key, and a key identifies one user: use a different one",
         ));
+    }
+    if let Some(key) = user.key(&fingerprint).filter(|key| key.restriction.token.is_none()) {
+        check_limits_named(&key.restriction, &wanted.restriction)?;
     }
     let strong = caller.credential.has_second_factor(&user);
     let mut limits = wanted.restriction.clone();
@@ -79,6 +82,20 @@ pub async fn add(
     let (fingerprint, restriction) = added;
     tracing::info!(user = %caller.user, fingerprint, "SSH key added");
     Ok((restriction, committed))
+}
+
+/// Returns an error if adding a key again would end a limit that the request does not mention.
+fn check_limits_named(stored: &Restriction, wanted: &KeyRestriction) -> Result<(), Problem> {
+    let (field, limit) = if stored.scopes.is_some() && wanted.scopes.is_none() {
+        ("scopes", "limited scopes")
+    } else if stored.expires.is_some() && wanted.days.is_none() && wanted.expires.is_none() {
+        ("days", "an expiry")
+    } else {
+        return Ok(());
+    };
+    let detail =
+        format!("you already have this key, with {limit}: name its new limits, or remove it first");
+    Err(Problem::new(Code::InvalidValue, detail).of_field(field))
 }
 
 /// Removes an SSH key from a user.

@@ -118,25 +118,21 @@ pub async fn edit(
         users::check_new_name(app, name, Some(user.id()))?;
     }
     let roles = match &wanted.roles {
-        Some(roles) => {
+        Some(names) => {
             check_other(caller, &user, "change your own roles")?;
-            Some(roles::find_to_give(app, caller, roles)?)
+            Some(role_changes(app, caller, &user, names, wanted.roles_before.as_deref())?)
         }
         None => None,
     };
-    // Changes that this server lacks may have given the user any role.
-    let is_lagging = !lag::awaited_heads(user.id()).is_empty();
-    let mut before = if is_lagging { roles::all(app) } else { BTreeSet::new() };
     let edit = app.edit(user.id(), caller.author(), move |edit| {
         if let Some(name) = wanted.name {
             edit.set(User::name, name);
         }
-        if let Some(roles) = roles {
-            before.extend(edit.roles.iter().cloned());
-            for role in before.difference(&roles) {
+        if let Some(RoleChanges { taken, given }) = roles {
+            for role in &taken {
                 edit.remove(User::roles, role);
             }
-            for role in &roles {
+            for role in &given {
                 edit.insert(User::roles, role);
             }
         }
@@ -145,6 +141,34 @@ pub async fn edit(
     let committed = edit.await?;
     tracing::info!(user = %user.id(), by = %caller.user, "user changed");
     Ok(committed)
+}
+
+/// The roles that an edit of a user writes, in the form in which users store them.
+struct RoleChanges {
+    taken: BTreeSet<String>,
+    given: BTreeSet<String>,
+}
+
+/// Returns the changes that give a user the `wanted` roles, or only those since the client has `seen` a list.
+fn role_changes(
+    app: &App,
+    caller: &Caller,
+    user: &Doc<User>,
+    wanted: &[String],
+    seen: Option<&[String]>,
+) -> Result<RoleChanges, Problem> {
+    let is_new = |name: &&String| seen.is_none_or(|seen| !seen.contains(name));
+    let given =
+        roles::find_to_give(app, caller, &Vec::from_iter(wanted.iter().filter(is_new).cloned()))?;
+    let mut taken = match seen {
+        Some(seen) => roles::find_existing(app, seen),
+        None if lag::awaited_heads(user.id()).is_empty() => user.roles.clone(),
+        // Changes that this server lacks may have given the user any role.
+        None => &roles::all(app) | &user.roles,
+    };
+    let kept = roles::find_existing(app, wanted);
+    taken.retain(|role| !kept.contains(role));
+    Ok(RoleChanges { taken, given })
 }
 
 /// Disables a user other than the caller.

@@ -29,6 +29,7 @@ use reqwest::Url;
 use sha2::{Digest as _, Sha256};
 
 use super::{provider_accounts::secret_location, roles, users::DEFAULT_ROLE};
+use crate::merge::list;
 
 /// The path to which providers return users.
 pub const CALLBACK: &str = knot_api::routes::outside::SIGN_IN_CALLBACK.path;
@@ -325,6 +326,7 @@ struct Change {
     wanted: EditProvider,
     /// The roles as documents store them.
     roles: Option<BTreeSet<String>>,
+    roles_before: Option<BTreeSet<String>>,
 }
 
 impl Change {
@@ -353,7 +355,9 @@ impl Change {
                 names.iter().map(|name| roles::find(app, name)).collect();
             found.map_err(|problem: Problem| problem.of_field("roles"))
         });
-        Ok(Self { roles: roles.transpose()?, wanted })
+        let roles_before =
+            wanted.roles_before.as_deref().map(|names| roles::find_existing(app, names));
+        Ok(Self { roles: roles.transpose()?, roles_before, wanted })
     }
 
     /// Returns the sealed client secret; `None` if it stays as it is.
@@ -373,8 +377,15 @@ impl Change {
     }
 
     fn write(self, edit: &mut Edit<'_, Provider>, secret: Option<Sealed>) {
-        let EditProvider { id_claim, groups_claim, audiences, new_users, second_factor, .. } =
-            self.wanted;
+        let EditProvider {
+            id_claim,
+            groups_claim,
+            audiences,
+            audiences_before,
+            new_users,
+            second_factor,
+            ..
+        } = self.wanted;
         if let Some(secret) = secret {
             edit.set(Provider::client_secret, secret);
         }
@@ -385,7 +396,10 @@ impl Change {
             edit.set(Provider::groups_claim, claim);
         }
         if let Some(audiences) = audiences {
-            for id in edit.audiences.clone().iter().filter(|id| !audiences.contains(id)) {
+            let before = audiences_before.map(BTreeSet::from_iter);
+            let audiences =
+                list::merged(&edit.audiences, before.as_ref(), BTreeSet::from_iter(audiences));
+            for id in edit.audiences.clone().difference(&audiences) {
                 edit.remove(Provider::audiences, id);
             }
             audiences.iter().for_each(|id| edit.insert(Provider::audiences, id));
@@ -400,6 +414,7 @@ impl Change {
             }
         }
         if let Some(roles) = self.roles {
+            let roles = list::merged(&edit.roles, self.roles_before.as_ref(), roles);
             // A new provider has the default role in this edit only.
             let before = edit.roles.clone().into_iter().chain([DEFAULT_ROLE.to_owned()]);
             for role in before.filter(|role| !roles.contains(role)).collect::<Vec<_>>() {

@@ -24,6 +24,7 @@ use knot_server_state::{
 };
 
 use super::own_rights::{self, Loss};
+use crate::merge::list;
 
 /// Returns a role in the form in which users and groups store it: a built-in one as its name, any
 /// other as its id.
@@ -32,6 +33,11 @@ pub(crate) fn find(app: &App, name: &str) -> Result<String, Problem> {
         true => Ok(name.to_owned()),
         false => Ok(find_custom(app, name)?.id().to_string()),
     }
+}
+
+/// Like [`find`], for roles that a client had read. Leaves out those that were deleted since.
+pub(crate) fn find_existing(app: &App, names: &[String]) -> BTreeSet<String> {
+    names.iter().filter_map(|name| find(app, &keyword::normal(name)).ok()).collect()
 }
 
 /// Returns all roles, in the form in which users and groups store them.
@@ -77,23 +83,43 @@ pub async fn set(
     permissions::check(caller, Action::Users)?;
     check_custom(&name)?;
     names::check(&name).map_err(|problem| problem.of_field("name"))?;
-    let granted = parse(&wanted.permissions)?;
+    let listed = match (wanted.permissions.as_deref(), wanted.exists) {
+        (Some(names), _) => Some(parse(names)?),
+        (None, Some(true)) => None,
+        (None, _) => {
+            let detail = "the permissions are missing: list them, or send an empty list";
+            return Err(Problem::new(Code::MalformedRequest, detail).of_field("permissions"));
+        }
+    };
+    let seen = wanted.permissions_before.as_deref().map(parse).transpose()?;
     let _guard = app.names.lock().await;
     let id = names::natural_id(&app.replica, |incarnation| Role::id_of(&name, incarnation));
-    let involved = granted.and(of_role(&app.replica, &id.to_string()));
+    names::check_exists("role", &name, wanted.exists, app.replica.get(id).is_some())?;
+    let now = of_role(&app.replica, &id.to_string());
+    let set = |permissions: Permissions| {
+        BTreeSet::from_iter(permissions.iter().map(|one| one.as_str().to_owned()))
+    };
+    let stored = app.replica.get(id).map(|role| role.permissions.clone()).unwrap_or_default();
+    let after = match listed {
+        Some(listed) => list::merged(&stored, seen.map(set).as_ref(), set(listed)),
+        None => stored.clone(),
+    };
+    let granted: Permissions =
+        after.iter().filter_map(|name| Permission::from_name(name)).collect();
+    let involved = granted.and(now);
     permissions::check_all(caller, involved, "change this role")?;
     own_rights::check(app, caller, Loss::Role(&id.to_string(), granted))?;
     let committed = app
         .replica
         .put::<Role, _>(id, caller.author(), move |edit| {
             edit.set(Role::name, name);
-            edit.set(Role::description, wanted.description);
-            let before = edit.permissions.clone();
-            let after = granted.iter().map(|one| one.as_str().to_owned()).collect();
-            for permission in before.difference(&after) {
+            if let Some(description) = wanted.description {
+                edit.set(Role::description, description);
+            }
+            for permission in stored.difference(&after) {
                 edit.remove(Role::permissions, permission);
             }
-            for permission in after.difference(&before) {
+            for permission in after.difference(&stored) {
                 edit.insert(Role::permissions, permission);
             }
             Ok(())

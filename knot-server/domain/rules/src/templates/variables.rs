@@ -34,7 +34,7 @@ pub async fn set(
 ) -> Result<Committed<Variable>, Problem> {
     permissions::check(caller, Action::Variables)?;
     check_name(&name).map_err(|problem| problem.of_field("name"))?;
-    if wanted.value.len() > MAX_VARIABLE_LEN {
+    if wanted.value.as_ref().is_some_and(|value| value.len() > MAX_VARIABLE_LEN) {
         return Err(Problem::new(
             Code::TooLarge,
             format!("the value of {name} is too long: send at most {MAX_VARIABLE_LEN} bytes"),
@@ -52,20 +52,33 @@ pub async fn set(
     let _guard = app.names.lock().await;
     let id_of = |incarnation| Variable::id_of(&name, &zones, incarnation);
     let id = names::natural_id(&app.replica, id_of);
-    let secret = match wanted.secret {
-        false => None,
-        true => {
-            let location = SecretLocation { doc: id.into(), field: "secret" };
-            let stored = app.replica.get(id).and_then(|variable| variable.secret.clone());
-            Some(seal_if_changed(app, location, &wanted.value, stored)?)
+    let stored = app.replica.get(id);
+    names::check_exists("variable", &name, wanted.exists, stored.is_some())?;
+    let sealed = stored.as_ref().and_then(|variable| variable.secret.clone());
+    let is_secret = wanted.secret.unwrap_or(sealed.is_some());
+    let text = match (wanted.value, stored.filter(|_| wanted.exists == Some(true))) {
+        (Some(text), _) => Some(text),
+        (None, Some(_)) if is_secret == sealed.is_some() => None,
+        (None, Some(stored)) if is_secret => Some(stored.value.clone()),
+        (None, _) => {
+            let detail = format!("the value of {name} is missing: enter it");
+            return Err(Problem::new(Code::MalformedRequest, detail).of_field("value"));
         }
     };
-    let value = if wanted.secret { String::new() } else { wanted.value };
+    let content = match text {
+        Some(text) if is_secret => {
+            let location = SecretLocation { doc: id.into(), field: "secret" };
+            Some((String::new(), Some(seal_if_changed(app, location, &text, sealed)?)))
+        }
+        text => text.map(|text| (text, None)),
+    };
     let committed = app
         .put::<Variable, _>(id, caller.author(), move |edit| {
             edit.set(Variable::name, name);
-            edit.set(Variable::value, value);
-            edit.set(Variable::secret, secret);
+            if let Some((value, secret)) = content {
+                edit.set(Variable::value, value);
+                edit.set(Variable::secret, secret);
+            }
             if let Some(description) = wanted.description {
                 edit.set(Variable::description, description);
             }

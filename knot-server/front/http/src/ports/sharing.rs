@@ -205,7 +205,9 @@ pub async fn forward(
         };
         return Err(Problem::new(Code::Forbidden, detail));
     }
-    if !space.forwards.contains_key(&number.to_string()) && space.forwards.len() >= MAX_ENTRIES {
+    let exists = space.forwards.contains_key(&number.to_string());
+    knot_server_state::names::check_exists("forward of port", port, wanted.exists, exists)?;
+    if !exists && space.forwards.len() >= MAX_ENTRIES {
         return Err(too_many());
     }
     let to = model::Forward { space: other.id(), port: wanted.port };
