@@ -18,7 +18,7 @@ use super::{
     archived::{choose, has_archive},
     change, expected_engine_id, find, in_use, is_declared,
 };
-use crate::spaces::start;
+use crate::spaces::{before_share, start};
 
 /// Returns whether no service uses a volume of a space, and it still has its files.
 pub fn is_unused(app: &App, volume: &Doc<Volume>) -> bool {
@@ -61,6 +61,7 @@ pub async fn reattach(
             volume.name
         )));
     };
+    before_share::check_old_files(caller, &space)?;
     let name = Lookup::new(app).space_name(&space);
     let known = Vec::from_iter(targets(app, &volume).iter().map(|one| one.name.clone()));
     let to = to.rsplit_once(':').filter(|(of, _)| *of == name).map_or(to, |(_, to)| to).to_owned();
