@@ -18,6 +18,7 @@ pub(crate) mod fixture;
 mod groups;
 mod homes;
 mod host_policy;
+mod invitations;
 mod keeper_admin;
 mod kept_recovery;
 mod keys;

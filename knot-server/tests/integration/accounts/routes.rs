@@ -1,6 +1,7 @@
 //! Calls every route of the API as every built-in role, and compares the statuses with the table in
 //! `routes.txt`.
 
+mod entries;
 mod requests;
 
 use std::{env, fs, path::Path};

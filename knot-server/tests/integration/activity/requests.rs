@@ -102,6 +102,24 @@ async fn refused_requests_name_an_object_that_the_path_identifies_by_id() {
 }
 
 #[tokio::test]
+async fn an_entry_names_nothing_that_others_have_changed() {
+    let server = start_server().await;
+    let (root, cara) = (server.root().await, server.create_user_with("cara", &["admin"]).await);
+    root.post("/servers/tokens", json!({"name": "knot-6"})).await.ok();
+    cara.post("/servers/tokens", json!({"name": "knot-7"})).await.ok();
+    root.post("/groups", json!({"name": "lab"})).await.ok();
+    root.create_template("rust").await;
+    cara.create_space("web", "rust").await;
+    root.patch("/users/cara/limits", json!({"running": "3"})).await.ok();
+    for (object, action) in
+        [("knot-6", "invite-server"), ("lab", "create-group"), ("web", "create-space")]
+    {
+        let found = entries(&root, &format!("object={object}")).await;
+        assert_eq!(Vec::from_iter(found.iter().map(|entry| &entry["action"])), [action]);
+    }
+}
+
+#[tokio::test]
 async fn credentials_appear_in_no_entry() {
     let server = start_server().await;
     let root = server.root().await;
