@@ -63,6 +63,9 @@ pub struct User {
     /// Whether the user has neither a password nor a provider, and so needs a link to sign in.
     #[serde(default)]
     pub invited: bool,
+    /// Whether the user needs that link because an admin has reset an account that was in use.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reset: bool,
     /// The author's name in the user's commits.
     #[serde(default)]
     pub git_name: String,

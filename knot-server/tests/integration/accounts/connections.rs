@@ -8,6 +8,7 @@ use knot_core::{
     agent::{Answer, Attached, Open},
     wire::{self, MAX_AGENT_FRAME},
 };
+use knot_server_monitoring::health::Handover;
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::{
@@ -104,6 +105,24 @@ async fn a_disabled_user_loses_all_connections_on_every_server() {
     root.post("/users/anna/disable", json!({})).await.ok();
     at_a.ended().await;
     at_b.ended().await;
+}
+
+#[tokio::test]
+async fn a_stalled_server_with_a_healthy_peer_sends_its_users_there() {
+    let server = start_server().await;
+    server.root().await.create_template("rust").await;
+    let anna = server.create_user("anna").await;
+    let (space, browser) =
+        (anna.create_space("web", "rust").await, server.sign_in_browser("anna").await);
+    let mut open = Connections::open(&server, &anna, &space).await;
+    server.app.health.set_handover(Handover::All);
+    for client in [&anna, &browser] {
+        client.get("/spaces").await.problem("not_writable");
+    }
+    assert_eq!(next_json(&mut open.terminal).await["closed"]["reason"], "server_draining");
+    within(async { while let Ok(Some(_)) = open.events.chunk().await {} }).await;
+    server.app.health.set_handover(Handover::None);
+    anna.get("/spaces").await.ok();
 }
 
 /// `disabled-behind-cut`: A disables a user who is signed in at B.

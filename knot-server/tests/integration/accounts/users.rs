@@ -112,3 +112,30 @@ async fn new_user_elsewhere() {
     assert_eq!(me.ok()["name"], "anna");
     program.get("/me").await.ok();
 }
+
+#[tokio::test]
+async fn enabling_a_user_revives_no_session() {
+    let server = crate::api::fixture::start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    let stolen = server.sign_in_browser("anna").await;
+    root.post("/users/anna/enable", json!({})).await.ok();
+    stolen.get("/me").await.ok();
+    root.post("/users/anna/disable", json!({})).await.ok();
+    assert_eq!(root.get("/users/anna/credentials").await.ok()["sessions"], json!([]));
+    root.post("/users/anna/enable", json!({})).await.ok();
+    stolen.get("/me").await.problem("unauthenticated");
+    anna.get("/me").await.ok();
+    server.sign_in_browser("anna").await.get("/me").await.ok();
+}
+
+#[tokio::test]
+async fn a_reset_account_differs_from_an_invited_one() {
+    let server = crate::api::fixture::start_server().await;
+    let root = server.root().await;
+    server.create_user("anna").await;
+    root.post("/users", json!({"name": "bert"})).await.ok();
+    for (name, expected) in [("anna", json!(true)), ("bert", json!(null))] {
+        let link = root.post(&format!("/users/{name}/reset"), json!({})).await.ok();
+        assert_eq!(link["user"]["reset"], expected, "{name}");
+    }
+}

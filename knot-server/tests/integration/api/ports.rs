@@ -38,6 +38,7 @@ use tokio_tungstenite::{
 };
 
 mod continuation;
+mod endings;
 mod enter;
 mod follow;
 mod http_rules;
