@@ -18,6 +18,7 @@ mod files;
 mod first_day;
 mod gallery;
 mod generated;
+mod guests;
 mod images;
 mod name_server;
 pub(crate) mod one_command;

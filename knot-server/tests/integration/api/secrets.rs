@@ -1,6 +1,7 @@
 //! Secrets of users and templates: what the API accepts, and what a space then gets from a server.
 
 mod consent;
+mod guests;
 mod parameters;
 mod rights;
 

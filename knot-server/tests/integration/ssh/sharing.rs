@@ -3,6 +3,8 @@
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::TcpStream,
+    os::unix::net::UnixStream,
+    process::Command,
     time::{Duration, Instant},
 };
 
@@ -10,6 +12,7 @@ use crate::ssh::client::{Client, Piped, stdout};
 use crate::ssh::forwards::{connect, echo_server, try_exchange};
 use crate::ssh::users::SshUser;
 use knot_core::clock::Timestamp;
+use knot_test_support::commands::succeed;
 use knot_test_support::ports::port;
 use knot_test_support::wait::{TIMEOUT, eventually};
 
@@ -137,6 +140,52 @@ fn users_can_connect_to_a_space_only_while_it_is_shared_with_them() {
 
     owner_session.types("still here\n");
     assert_eq!(owner_session.line(), "still here");
+}
+
+#[test]
+#[ignore = "slow, in each run"]
+fn an_ssh_agent_reaches_a_shared_space_only_with_its_owners_consent() {
+    let Some(client) = Client::start() else { return };
+    create_user(&client, "anna");
+    client.write_knot_config();
+    let socket = client.directory.join("agent.sock");
+    let _agent = Piped::start(Command::new("ssh-agent").arg("-D").arg("-a").arg(&socket));
+    eventually("the SSH agent to start", || UnixStream::connect(&socket).ok());
+    let key = client.directory.join("key");
+    succeed(Command::new("ssh-add").arg(key).env("SSH_AUTH_SOCK", &socket), &[]);
+    // Through the gateway, and through `knot`.
+    let ways = |line: &str| {
+        let mut both =
+            [client.ssh(&["-A", "dev@gate", line]), client.with_login(&["-A", "dev.knot", line])];
+        for way in &mut both {
+            way.env("SSH_AUTH_SOCK", &socket);
+        }
+        both
+    };
+    let probe = "ssh-add -l >/dev/null 2>&1 && echo signs || echo refused";
+
+    let line = format!("{probe}; while read -r _; do {probe}; done");
+    let mut sessions = ways(&line).map(|mut way| Piped::start(&mut way));
+    assert_eq!(sessions.each_mut().map(Piped::line), ["signs", "signs"]);
+    client.cluster.knot(1, &["space", "share", "dev", "anna"]);
+    for session in &mut sessions {
+        session.types("\n");
+        assert_eq!(session.line(), "refused");
+    }
+    for mut way in ways(probe) {
+        let output = way.output().unwrap();
+        assert_eq!(stdout(&output, "no consent"), "refused\n");
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(said.contains("SSH agent: the space may not use your secrets"), "{said}");
+    }
+
+    client.cluster.knot(1, &["space", "consent", "dev"]);
+    for mut way in ways(probe) {
+        assert_eq!(stdout(&way.output().unwrap(), "a consent"), "signs\n");
+    }
+    let mut guest = client.program("ssh", "anna", &["-A", "admin+dev@gate", "true"]);
+    let said = guest.env("SSH_AUTH_SOCK", &socket).output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&said).contains("belongs to another user"), "{said:?}");
 }
 
 #[test]

@@ -195,6 +195,24 @@ async fn the_spaces_of_a_token_trust_each_other_and_their_owner() {
     }
 }
 
+#[tokio::test]
+async fn the_pages_of_a_shared_space_are_trusted_only_after_a_consent() {
+    let fixture = Fixture::start().await;
+    let session = fixture.session_cookie("anna").await;
+    let id = fixture.anna.create_space("payroll", "app").await;
+    let payroll = Victim { id, name: "payroll".to_owned(), names: Vec::new(), is_hers: true };
+    let of_pages = BTreeSet::from([Deed::Post, Deed::LoadScript, Deed::ShareOrigin]);
+    for (name, consents) in [("shared", false), ("trusted", true)] {
+        let actor = fixture.actor(fixture.anna.clone(), name, "anna").await;
+        fixture.anna.post(&format!("/spaces/{name}/shares"), json!({"user": "bert"})).await.ok();
+        if consents {
+            fixture.anna.put(&format!("/spaces/{name}/consent"), json!({})).await.ok();
+        }
+        let done = &fixture.deeds(&session, &actor, &payroll).await & &of_pages;
+        assert_eq!(done.len(), if consents { 3 } else { 0 }, "{name}: {done:?}");
+    }
+}
+
 /// The page loads a script from `OTHER`, and posts there. Its title then says what it has read.
 const INTRUDER: &str = r#"<!doctype html><script src="OTHER/config.js"></script><script>
   const options = {method: "POST", mode: "no-cors", credentials: "include", body: location.href};

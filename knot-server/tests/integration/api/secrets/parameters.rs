@@ -181,5 +181,5 @@ async fn a_share_names_them() {
     let arguments = ["space", "share", "dev", "bert", "--token", anna.token.as_deref().unwrap()];
     let shared = knot(&server, home.path(), &arguments, "").await;
     assert_eq!(shared.code, Some(0), "{}", shared.errors);
-    assert!(shared.errors.contains("secret parameters: token;"), "{}", shared.errors);
+    assert!(shared.errors.contains("loses these secret parameters: token\n"), "{}", shared.errors);
 }

@@ -1,0 +1,60 @@
+//! What the guest of a real space gets.
+
+use reqwest::Method;
+use serde_json::json;
+
+use super::{
+    scene::{Scene, assert_has},
+    site::Site,
+    systems::running,
+};
+
+/// Shares a running space that has a secret variable and a secret parameter. Calls `check` before the share, after its
+/// restart, and after a consent: with the space, and whether it should have what belongs to its owner.
+fn share_a_running_space(scene: &Scene, lines: &str, check: impl Fn(&str, bool)) {
+    let secret = "parameters: {key: {type: secret}}\nenvironment: {KEY: '${{ .param.key }}'}\n";
+    scene.apply(&format!("{lines}{secret}")).unwrap();
+    let variable = scene.name.to_uppercase();
+    scene.add_secret("variable", &variable, "owners-value", &format!("template:{}", scene.name));
+    let space = scene.create_with("--param key=owners-key");
+    scene.wait_until_running(&space);
+    check(&space, true);
+    let cluster = &scene.site.cluster;
+    let guest = scene.with_token(&cluster.token_of_admin(0, &scene.name));
+    let (path, roles) = (format!("/users/{}", scene.name), json!({"roles": ["user"]}));
+    cluster.try_request(0, Method::PATCH, &path, Some(roles)).unwrap().ok();
+    let read = "cat /proc/[0-9]*/environ 2>/dev/null | tr '\\0' '\\n' | grep owners- | sort -u";
+
+    let share = format!("space share {space} {}", scene.name);
+    scene.knot(&share);
+    assert_has(guest.try_shell(&space, "true").unwrap_err(), &["after its next start"]);
+    scene.knot(&format!("{share} --restart"));
+    assert_eq!(guest.shell(&space, read), "");
+    check(&space, false);
+
+    scene.knot(&format!("space consent {space}"));
+    scene.knot(&format!("space restart {space}"));
+    assert_has(guest.shell(&space, read), &["owners-value", "owners-key"]);
+    check(&space, true);
+}
+
+#[test]
+#[ignore = "slow, in each run"]
+fn a_guest_gets_neither_the_secrets_nor_the_network_of_the_owner() {
+    let lines = "persist: all\n";
+    let Some(scene) = Scene::new(Site::shared(), lines) else { return };
+    let other = running(&scene);
+    let serve = "echo hello >/tmp/index.html; httpd -p 8000 -h /tmp; hostname -i";
+    let address = scene.shell(&other, serve);
+    let fetch = format!("timeout 3 wget -qO- http://{}:8000/", address.trim());
+    share_a_running_space(&scene, lines, |space, is_trusted| {
+        assert_eq!(scene.try_shell(space, &fetch).is_ok(), is_trusted);
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_guest_of_a_local_space_gets_no_secret() {
+    let Some(scene) = Scene::new(Site::machines(1, "local"), "") else { return };
+    share_a_running_space(&scene, "", |_, _| {});
+}
