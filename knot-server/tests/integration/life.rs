@@ -42,7 +42,7 @@ const SHRINK_TIME: Duration = Duration::from_secs(240);
 
 /// Every action once. The servers must accept each step, so the random stories cannot pass by being refused.
 const TOUR: &str = "
-    Create Write BackUp Share:user=1 Write:by=1:through=1 Unshare:user=1:through=2 Consent Rename Extend Restart
+    Create Write BackUp Share:user=1 Restart Write:by=1:through=1 Unshare:user=1:through=2 Consent Rename Extend Restart
     ChangeSecret DeleteSecret AddSecret ChangeDeployKey:other=1 DeleteDeployKey AddDeployKey SetVariable
     WithdrawConsent Move:other=1 Stop LoseVolume Start Write Restore RestoreAsNew Copy Delete:space=1 Delete:space=1
     StopServer:other=2 Offer:user=2 Decline:user=2 Offer:user=2 WithdrawOffer:user=2 Offer:user=1 Accept:user=1

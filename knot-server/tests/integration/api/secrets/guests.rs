@@ -10,7 +10,6 @@ use knot_facts::{
     migrations::guests::mark,
     resolved_template::{ResolvedTemplate, resolve},
 };
-use knot_rights::principal::Principal;
 use knot_server_rules::secrets::ssh_agent;
 use serde_json::{Value, json};
 
@@ -18,6 +17,7 @@ use super::{APP, anna_with_secrets, create};
 use crate::api::{
     command::knot,
     fixture::{Client, Cluster, Server, start_server},
+    pages::open,
 };
 
 /// Reports a state of a generation, as the home would.
@@ -34,12 +34,8 @@ async fn refusal(user: &Client) -> Option<String> {
     (response.status == 403).then(|| response.json()["detail"].to_string())
 }
 
-fn principal(server: &Server, space: &str) -> Principal {
-    Principal::of(&server.replica.get(space.parse().unwrap()).unwrap())
-}
-
 fn is_own_principal(server: &Server, space: &str) -> bool {
-    principal(server, space) == Principal::Space(space.parse().unwrap())
+    server.space(space).is_apart()
 }
 
 #[tokio::test]
@@ -98,7 +94,7 @@ async fn a_space_that_had_guests_is_its_own_principal_until_its_owner_consents()
 
     anna.post("/spaces/app/shares", guest).await.ok();
     anna.put("/spaces/app/consent", json!({})).await.ok();
-    assert!(principal(&server, &app) == Principal::User(owner) && forwards_agent());
+    assert!(!is_own_principal(&server, &app) && forwards_agent());
     let root = server.space(&app).shared_with().next().unwrap();
     assert!(ssh_agent::refusal(&server.replica, root, app.parse().unwrap()).is_some());
 }
@@ -160,10 +156,9 @@ async fn a_guest_gets_nothing_that_a_template_reserves_for_its_groups() {
         let server = start_server().await;
         let root = server.root().await;
         let (anna, bert) = (server.create_user("anna").await, server.create_user("bert").await);
-        root.post("/groups", json!({"name": "team", "members": ["anna"]})).await.ok();
-        root.post("/variables", json!({"name": "key", "value": "hidden", "secret": true}))
-            .await
-            .ok();
+        root.post("/groups", json!({"name": "team"})).await.ok();
+        root.put("/groups/team/members/anna", json!({})).await.ok();
+        root.put("/variables/key", json!({"value": "hidden", "secret": true})).await.ok();
         let file = "name: dev\nplatform: docker\nimage: busybox\ngroups: [team]\n";
         root.apply(file).await.ok();
         anna.create_space("app", "dev").await;
@@ -203,8 +198,7 @@ async fn the_command_and_the_page_say_what_a_share_takes() {
     }
     assert!(run("space show app").await.contains("API_KEY withheld"));
 
-    let browser = server.sign_in_browser("anna").await;
-    let page = browser.page("/spaces/app/sharing").await.text;
+    let page = open(&server, "/spaces/app/sharing", Some("anna")).await.text;
     for part in ["API_KEY", "Allow secrets", "Restart now"] {
         assert!(page.contains(part), "{page}");
     }

@@ -58,6 +58,7 @@ fn changes_of_state() -> Vec<Event> {
 fn other_events() -> Vec<Event> {
     vec![
         Event::SetUp(Some(Box::default())),
+        Event::Equipped { fits_guests: true },
         Event::StepFailed(CauseKind::Stop, String::new()),
         Event::ScheduleApplied(None),
         Event::StopPlanned(None),
