@@ -6,6 +6,7 @@
 use knot_core::{
     id::Id,
     model::{ObservedState, Space, SpaceStatus, Template, User, Variable},
+    net::AgentPresence,
     replica::{Doc, Replica},
 };
 use knot_rights::may_use_template;
@@ -39,8 +40,15 @@ impl Obstacle {
 /// Returns why a guest may not enter a space now.
 pub fn obstacle(replica: &Replica, space: &Doc<Space>, guest: Id<User>) -> Option<Obstacle> {
     reserved_against(replica, space, guest).map(Obstacle::Reserved).or_else(|| {
-        let status = replica.shared_record::<SpaceStatus>(space.id(), space.placement.server)?;
-        awaits_restart(space, &status).then_some(Obstacle::EarlierStart)
+        let status = replica.shared_record::<SpaceStatus>(space.id(), space.placement.server);
+        let status = status.unwrap_or_default();
+        // A peer may relay to a generation whose record has not arrived here.
+        let has_unknown_start = || {
+            let agents = replica.presence::<AgentPresence>(space.id());
+            agents.iter().any(|(_, agent)| agent.generation > status.generation)
+        };
+        let must_wait = awaits_restart(space, &status) || (space.is_apart() && has_unknown_start());
+        must_wait.then_some(Obstacle::EarlierStart)
     })
 }
 

@@ -2,8 +2,9 @@
 
 use knot_core::{
     generation::Generation,
+    id::Id,
     model::{ObservedState, Space, SpaceStatus, Template},
-    net::KeyPair,
+    net::{AgentPresence, KeyPair},
     schema::Edit,
 };
 use knot_facts::{
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 use super::{APP, anna_with_secrets, create};
 use crate::api::{
     command::knot,
-    fixture::{Client, Cluster, Server, start_server},
+    fixture::{Client, Cluster, Server, start_server, wait_until},
     pages::open,
 };
 
@@ -70,6 +71,14 @@ async fn a_guest_enters_no_instance_that_has_more_than_was_shared() {
         report(&cluster.a, &app, state, fits_guests).await;
         assert_eq!(refusal(&bert).await.is_none(), may_enter, "{state:?}");
     }
+
+    let generation = Generation { term: 1, n: 2 };
+    let later = AgentPresence { generation, ..AgentPresence::default() };
+    let id: Id<Space> = app.parse().unwrap();
+    cluster.a.replica.publish_presence(id, Some(&later)).await.unwrap();
+    wait_until(&cluster.a.replica, || !cluster.a.replica.presence::<AgentPresence>(id).is_empty())
+        .await;
+    assert!(refusal(&bert).await.is_some(), "the record of this generation is missing");
 }
 
 #[tokio::test]
