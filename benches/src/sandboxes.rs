@@ -120,7 +120,7 @@ pub(crate) async fn measure(rows: Rows) -> BenchResult<()> {
     let common = format!(
         "platform: docker\nimage: {IMAGE}\nmounts: {{/usr: '/usr:ro'}}\nbackup: {{enabled: false}}\n"
     );
-    cluster.apply("open", &common)?;
+    cluster.apply("open", &format!("{common}outgoing: any\n"))?;
     cluster.apply("limited", &format!("{common}outgoing: ['{address}']\n"))?;
     if rows == Rows::All {
         let token = confined_token(&cluster, "bot -t open -t limited")?;
@@ -237,7 +237,7 @@ fn git_gate(cluster: &Cluster, host: IpAddr, common: &str, rows: Rows) -> BenchR
     fs::write(&value, secret)?;
     run(cluster.knot(0).args(add).stdin(File::open(value)?))?;
     cluster.apply("gated", &format!("{common}repositories: ['{url}']\noutgoing: none\n"))?;
-    cluster.apply("direct", common)?;
+    cluster.apply("direct", &format!("{common}outgoing: any\n"))?;
 
     let side = |name: &'static str, limits: &str, url: String| -> BenchResult<_> {
         let token = confined_token(cluster, &format!("{name} -t {name}{limits}"))?;

@@ -184,7 +184,9 @@ async fn populate(spaces: usize, users: usize, entries: usize) -> BenchResult<Po
         ))
     };
     let local = "platform: local\nports: {web: 3000/http}\n";
-    population.cluster.apply("local", &format!("{local}repositories: ['{}']", population.url()))?;
+    population
+        .cluster
+        .apply("local", &format!("{local}outgoing: any\nrepositories: ['{}']", population.url()))?;
     let command = "command: [python3, -m, http.server, --bind, 127.0.0.1, '3999']";
     population.cluster.apply("listening", &format!("{local}{command}"))?;
     population.cluster.start_space("running", "listening")?;

@@ -5,13 +5,16 @@ use std::io::{self, IsTerminal as _};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::client::{ApiResponse, Body, EMPTY};
+use super::client::{ApiResponse, Body, Client, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{clean, details, table};
 use super::{input, prompt};
 use knot_api::routes::{self, Entry, Target};
-use knot_api::{AddSecret, EditMe, EditSecret, Secret, SecretKind, Secrets, SpaceConsent, User};
+use knot_api::{
+    AddSecret, ConsentState, EditMe, EditSecret, Secret, SecretKind, Secrets, Space, SpaceConsent,
+    User,
+};
 
 const SCOPE_HELP: &str = "Spaces that get the secret: a prefix of repositories such as \
                           git.example/team, template:NAME, or * for all (repeatable)";
@@ -205,6 +208,19 @@ pub(crate) enum SpaceCommand {
         #[arg(long)]
         withdraw: bool,
     },
+}
+
+/// Returns a line that names the secrets that a new space gets only after a consent.
+pub(crate) async fn withheld(client: &Client, space: &Space) -> Option<String> {
+    let consent = client.get::<SpaceConsent>(&routes::GET_CONSENT.at([&space.id])).await.ok()?;
+    let (name, SpaceConsent { state, secrets }) = (&space.name, consent.value);
+    (state == ConsentState::CloneOnly && !secrets.is_empty()).then(|| {
+        format!(
+            "knot: the code of {name} may be a stranger's, so it cannot use {}; if you trust it, run \
+             `knot space consent {name}`",
+            secrets.join(", ")
+        )
+    })
 }
 
 /// `knot space consent`: gives or withdraws the consent.

@@ -52,6 +52,12 @@ async fn create(
     lifetime::check_created(&space.value, request.ttl)?;
     let name = if request.name.is_empty() { &space.value.name } else { &request.name };
     progress.rename(name);
+    if request.repository.is_some()
+        && context.shows_progress()
+        && let Some(line) = crate::secrets::withheld(&client, &space.value).await
+    {
+        progress.note(&line);
+    }
     if !request.start {
         drop(progress);
         let name = clean(name);

@@ -127,7 +127,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Edit { name, changes } => {
             let Changes { new_name, roles, no_roles } = changes;
             let roles = Some(roles).filter(|roles| no_roles || !roles.is_empty());
-            let request = EditUser { name: new_name, roles };
+            let request = EditUser { name: new_name, roles, roles_before: None };
             let target = routes::CHANGE_USER.at([&name]);
             let user: ApiResponse<User> = client.send(&target, Body::Json(&request)).await?;
             context.output.show(&user.raw, |_| format!("Changed {}\n", clean(&user.value.name)))

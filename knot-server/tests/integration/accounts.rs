@@ -10,6 +10,7 @@ mod connections;
 mod erasure;
 mod grants;
 mod groups;
+mod leavers;
 mod links;
 mod offers;
 mod openid;

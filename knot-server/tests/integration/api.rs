@@ -26,6 +26,7 @@ mod last_valid;
 mod lasting;
 mod lists;
 mod newer_work;
+mod omissions;
 mod pages;
 mod parameters;
 mod partitions;

@@ -5,6 +5,7 @@ mod details;
 mod erasure;
 mod every_page;
 mod failover;
+mod forms;
 mod hosts;
 mod loading;
 mod repositories;

@@ -15,7 +15,7 @@ use knot_core::{
     replica::{Batch, Doc, Replica},
     secrets::{Sealed, SshKey},
 };
-use knot_facts::secrets::{Holder, MAX_VARIABLES_SIZE, in_scope, is_void};
+use knot_facts::secrets::{Holder, MAX_VARIABLES_SIZE, in_scope, is_unknown_to, is_void};
 use knot_input::repository::{self, Prefix, Url};
 use knot_server_state::{
     access::{
@@ -291,8 +291,8 @@ pub fn list(app: &App, holder: Holder) -> Vec<knot_api::Secret> {
     secrets.iter().filter_map(|secret| show(app, secret)).collect()
 }
 
-/// Returns the secrets that a user's new space would get. With a pull request or a bare commit, these
-/// are only those for its clone.
+/// Returns the secrets that a user's new space would get. With a pull request, a bare commit or an unknown
+/// repository, these are only those for its clone.
 pub fn preview(
     app: &App,
     user: Id<User>,
@@ -301,10 +301,11 @@ pub fn preview(
     reference: Option<&str>,
 ) -> Vec<knot_api::Secret> {
     let mut secrets = in_scope(&app.replica, user, template, url);
-    if reference.is_some_and(repository::is_foreign) {
-        secrets
-            .retain(|one| matches!(one.secret_kind, Some(SecretKind::Token | SecretKind::SshKey)));
-    }
+    secrets.retain(|one| {
+        let is_for_clone = reference.is_some_and(repository::is_foreign)
+            || url.is_some_and(|url| is_unknown_to(&app.replica, one, template, url));
+        !is_for_clone || matches!(one.secret_kind, Some(SecretKind::Token | SecretKind::SshKey))
+    });
     secrets.iter().filter_map(|secret| show(app, secret)).collect()
 }
 

@@ -76,6 +76,7 @@ async fn nothing_that_a_token_with_limited_scopes_creates_outlives_it() {
     {
         assert_eq!(script.post(path, body).await.ok()["expires"], short["expires"]);
     }
+    root.delete("/me/keys/laptop").await.ok();
     assert!(root.post("/me/keys", key).await.ok()["expires"].is_null());
 }
 

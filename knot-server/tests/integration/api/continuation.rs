@@ -38,7 +38,8 @@ impl Scene {
         let cluster = Cluster::start().await;
         let (anna, bert) =
             (cluster.a.create_user("anna").await, cluster.a.create_user("bert").await);
-        let template = format!("name: box\nplatform: docker\nimage: x\n{template_lines}");
+        let template =
+            format!("name: box\nplatform: docker\nimage: x\noutgoing: any\n{template_lines}");
         cluster.a.root().await.apply(&template).await.ok();
         let space = create_on_beta(&anna, "api").await;
         anna.post("/spaces/api/shares", json!({"user": "bert"})).await.ok();

@@ -300,7 +300,7 @@ async fn sessions_of_disabled_features_end_and_are_rejected() {
     assert!(failure(&open_terminal).await.contains("disables terminal"));
     assert_eq!(root.get("/spaces/web").await.ok()["disabled_features"], json!(["terminal"]));
     session(&server, &root, OPEN_SHELL()).await;
-    root.apply(&file("{exec: false}")).await.ok();
+    root.apply(&file("{terminal: true, exec: false}")).await.ok();
     assert!(cause(&mut command).await.contains("disables exec"));
     assert!(failure(&OPEN_SHELL()).await.contains("disables exec"));
     session(&server, &root, open_terminal).await;

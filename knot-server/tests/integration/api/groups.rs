@@ -50,7 +50,7 @@ async fn a_new_group_does_not_inherit_the_members_of_a_deleted_one() {
     root.delete("/templates/lab").await;
     assert_eq!(root.delete("/groups/science").await.status, StatusCode::NO_CONTENT);
     // A template cannot be reverted to a revision that names a deleted group.
-    let without_group = FILE.replace("groups: [science]\n", "");
+    let without_group = FILE.replace("[science]", "all");
     root.post("/groups", json!({"name": "later"})).await.ok();
     root.apply(&FILE.replace("lab", "old").replace("science", "later")).await.ok();
     root.apply(&without_group.replace("lab", "old")).await.ok();

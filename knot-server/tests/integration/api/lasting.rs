@@ -159,7 +159,8 @@ async fn a_stream_ends_when_the_template_no_longer_allows_it() {
         ),
     ] {
         let file = "name: rust\nplatform: docker\nimage: x\n";
-        root.apply(file).await.ok();
+        let all = "features: {terminal: true, ssh: true, ports: true, exec: true}";
+        root.apply(&format!("{file}{all}\n")).await.ok();
         let mut link = Link::attached(&server, &root, path).await;
         root.apply(&format!("{file}features: {features}\n")).await.ok();
         let why = link.revoked().await;
@@ -246,7 +247,7 @@ async fn the_review_has_a_command_once_with_the_input_and_end_of_a_later_link() 
     let (root, keyring) = (server.root().await, server.app.keys.keyring().clone());
     let directory = server.directory.path().join("journals");
     server.app.journals.get_or_init(|| Journals::new(directory, keyring));
-    root.apply("name: box\nplatform: docker\nimage: x\nmax_ttl: 1d\n").await.ok();
+    root.apply("name: box\nplatform: docker\nimage: x\nmax_ttl: 1d\noutgoing: any\n").await.ok();
     let wanted = json!({"name": "bot", "confined": {"templates": ["box"]}});
     let token = root.post("/me/tokens", wanted).await.ok();
     let bot = Client { token: token["secret"].as_str().map(str::to_owned), ..root.clone() };

@@ -124,7 +124,7 @@ impl Fixture {
     async fn apply_template(&self, more: &str) {
         let port = self.program;
         let file = format!(
-            "name: app\nplatform: docker\nimage: busybox\nports: {{app: {port}/http, gone: 1/http}}\n{more}"
+            "name: app\nplatform: docker\nimage: busybox\noutgoing: any\nports: {{app: {port}/http, gone: 1/http}}\n{more}"
         );
         self.root.apply(&file).await.ok();
     }

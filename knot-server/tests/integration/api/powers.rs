@@ -145,7 +145,7 @@ async fn a_power_that_a_template_has_lost_counts_until_the_space_restarts() {
         let name = format!("dev{n}");
         let space = lab.offered(&name, platform, line).await;
         lab.run(&space).await;
-        lab.root.apply(&file(&name, platform, "")).await.ok();
+        lab.root.apply(&file(&name, platform, "network: ''\nruntime: ''")).await.ok();
         assert_refused(act(&lab.bert, &space, "accept").await, "forbidden", "earlier revision");
         lab.run(&space).await;
         act(&lab.bert, &space, "accept").await.ok();
@@ -165,7 +165,10 @@ async fn the_powers_of_a_deleted_template_stay_reserved() {
 #[tokio::test]
 async fn an_owner_who_leaves_the_group_still_reaches_the_files() {
     let lab = Lab::start().await;
-    lab.root.apply(&file("box", DOCKER, "devices: [/dev/kvm]\nmax_ttl: 1d")).await.ok();
+    lab.root
+        .apply(&file("box", DOCKER, "devices: [/dev/kvm]\nmax_ttl: 1d\noutgoing: any"))
+        .await
+        .ok();
     let wanted = json!({"name": "bot", "confined": {"templates": ["box"]}});
     let token = lab.anna.post("/me/tokens", wanted).await.ok();
     let bot = Client { token: token["secret"].as_str().map(str::to_owned), ..lab.anna.clone() };

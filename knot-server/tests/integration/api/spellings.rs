@@ -64,6 +64,8 @@ async fn an_ordinary_template_equals_the_clean_one() {
         ("command: |\n  echo a\n  echo b", "command: [sh, -c, \"echo a\\necho b\"]"),
         ("description: “a\u{a0}b”\n---\n", "description: \"\\u201ca\\u00a0b\\u201d\""),
     ] {
+        // The next file would leave out the limits of the last one.
+        root.delete("/templates/t").await;
         root.apply(&format!("{START}{clean}\n")).await.ok();
         let file = format!("---\n---\n{}{written}\n", START.replace("docker", "Docker"));
         let request = root.request(Method::PUT, "/templates").body(utf16(&file));

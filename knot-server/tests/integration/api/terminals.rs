@@ -221,7 +221,9 @@ async fn every_end_has_a_reason_and_a_close_code() {
     let mut socket = view(&server, &root, Some(0), Value::Null).await;
     assert_eq!(closed(&mut socket).await, ("feature_disabled".to_owned(), 4_005));
     root.get("/spaces/web/terminals").await.problem("forbidden");
-    root.apply("name: rust\nplatform: docker\nimage: busybox\n").await.ok();
+    root.apply("name: rust\nplatform: docker\nimage: busybox\nfeatures: {terminal: true}\n")
+        .await
+        .ok();
 
     let mut socket = view(&server, &root, Some(0), Value::Null).await;
     let (_agent, _) = attached(&server, Some(0), 0).await;
@@ -280,7 +282,7 @@ async fn terminals_can_be_listed_renamed_and_ended() {
 async fn server_with_confined_space() -> (Server, Client, Client, String) {
     let server = start_server().await;
     let root = server.root().await;
-    root.apply("name: box\nplatform: docker\nimage: x\nmax_ttl: 1d\n").await.ok();
+    root.apply("name: box\nplatform: docker\nimage: x\nmax_ttl: 1d\noutgoing: any\n").await.ok();
     let wanted = json!({"name": "bot", "confined": {"templates": ["box"]}});
     let token = root.post("/me/tokens", wanted).await.ok();
     let bot = Client { token: token["secret"].as_str().map(str::to_owned), ..root.clone() };

@@ -69,6 +69,7 @@ fn check(installation: Option<&Path>) {
     cluster.wait_for_platform("podman");
     let template = json!({
         "name": "kept", "platform": "podman", "image": IMAGE, "pull": "never", "persist": "all", "memory": "64m",
+        "outgoing": "any",
     });
     cluster.apply(0, &template.to_string());
     users_are_separated(&cluster);

@@ -38,8 +38,7 @@ impl Site {
             server.set("KNOT_LOCAL_ISOLATION", "full");
         });
         let uplink = Uplink::start(&cluster, &addresses);
-        let template =
-            json!({"name": "box", "platform": "local", "any_port": true, "startup_script": script});
+        let template = json!({"name": "box", "platform": "local", "any_port": true, "outgoing": "any", "startup_script": script});
         cluster.apply(0, &template.to_string());
         // The key is for plain `ssh` to a gateway. No laptop offers it unasked.
         let key = write_client(cluster.directory.path(), "");

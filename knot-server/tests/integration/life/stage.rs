@@ -48,7 +48,7 @@ impl Template {
         let mut file = json!({
             "name": "box", "platform": "local", "groups": ["team"], "volumes": {"data": "/data"},
             "backup": {"interval": "1d"}, "environment": {"SHARED": "${{ .var.shared }}"},
-            "startup_script": "echo $SHARED $OWN $TEAM",
+            "startup_script": "echo $SHARED $OWN $TEAM", "outgoing": "any",
         });
         if let Some(image) = image {
             (file["platform"], file["image"]) = (json!("docker"), json!(image));

@@ -8,7 +8,9 @@ use super::world::{ENTRANCE, World};
 #[ignore = "slow"]
 fn a_take_over_ends_the_copy_that_a_token_has_begun() {
     let Some(world) = World::start("local") else { return };
-    world.cluster.apply(ENTRANCE, "name: kept\nplatform: local\nvolumes: {work: /work}\n");
+    world
+        .cluster
+        .apply(ENTRANCE, "name: kept\nplatform: local\nvolumes: {work: /work}\noutgoing: any\n");
     let token = world.confined_token("bot", "--template kept");
     world.with_token(&token).knot("space create job --template kept --start");
     // A local space cannot be paused, so its copy cannot complete while this file changes.

@@ -43,8 +43,9 @@ impl Scene {
     /// `host` ends with a slash.
     async fn start(host: &str, push: &[&str]) -> Self {
         let server = start_server().await;
-        let template =
-            format!("name: box\nplatform: docker\nimage: x\nrepositories: ['{host}team']\n");
+        let template = format!(
+            "name: box\nplatform: docker\nimage: x\noutgoing: any\nrepositories: ['{host}team']\n"
+        );
         server.root().await.apply(&template).await.ok();
         let anna = server.create_user("anna").await;
         for (name, path) in [("wide", "team"), ("forge", APP)] {

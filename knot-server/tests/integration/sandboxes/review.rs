@@ -150,7 +150,7 @@ async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
     for (path, body) in [set("licence", "first-licence"), set("other", "never-given")] {
         root.put(&path, body).await.ok();
     }
-    let plain = "name: sandbox\nplatform: docker\nimage: x\n";
+    let plain = "name: sandbox\nplatform: docker\nimage: x\noutgoing: any\n";
     let file = format!("{plain}environment:\n  LICENCE: ${{{{ var.licence }}}}\n");
     root.apply(&file).await.ok();
     let secret = json!({"name": "KEY", "kind": "variable", "value": "first-value", "scope": ["*"]});
@@ -172,7 +172,8 @@ async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
         .await;
     let (path, body) = set("licence", "second-licence");
     check(root.put(&path, body).await, "a change of the variable").await;
-    check(root.apply(plain).await, "a template without the variable").await;
+    check(root.apply(&format!("{plain}groups: all\n")).await, "a template without the variable")
+        .await;
     check(root.delete(&path).await, "the deletion of the variable").await;
     let token = format!("/me/tokens/{}", token["id"].as_str().unwrap());
     check(anna.delete(&token).await, "the deletion of the token").await;

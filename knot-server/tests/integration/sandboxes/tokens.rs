@@ -199,7 +199,7 @@ async fn a_token_needs_templates_that_can_confine() {
     let running =
         SpaceStatus { state: ObservedState::Running, generation, ..SpaceStatus::default() };
     server.publish_status(&earlier, running).await;
-    let file = "name: sandbox\nplatform: docker\nimage: x\nnetwork: host\n";
+    let file = "name: sandbox\nplatform: docker\nimage: x\nnetwork: host\noutgoing: any\n";
     let check = root.post("/template-checks", json!({"file": file, "apply": true})).await;
     for effect in
         ["1 space (earlier) can no longer start: in `network`", "free to connect to any host"]

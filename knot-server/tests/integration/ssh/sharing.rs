@@ -251,7 +251,12 @@ fn a_key_works_only_within_its_scopes_and_until_it_expires() {
     let key = add(&["--scope", "own-spaces", "--scope", "host-policy", "--days", "1"]);
     assert!(key["expires"].is_string(), "{key}");
     let session = SharedSession::start(&client, "key");
-    add(&["--expires", &Timestamp::now().plus(Duration::from_secs(2)).to_string()]);
+    add(&[
+        "--scope",
+        "all",
+        "--expires",
+        &Timestamp::now().plus(Duration::from_secs(2)).to_string(),
+    ]);
     let stderr = session.wait_for_end("the key has expired");
     assert!(stderr.contains("has expired"), "{stderr}");
     assert!(rejection(&client, "key", "dev").contains("Permission denied"));

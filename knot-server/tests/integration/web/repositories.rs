@@ -63,6 +63,16 @@ async fn an_invited_user_follows_a_link_enters_a_token_and_rebuilds() {
     browser.replace("#repo", "git.example/team/api").await;
     browser.until("document.querySelector('#clones')?.innerText.includes('team/api')").await;
     assert_eq!(browser.value("document.querySelector('#token').value").await, "");
+    for repository in ["git.example/team/app", "git.example/team/api"] {
+        browser.fill("#token", "s3cret").await;
+        browser.replace("#repo", repository).await;
+        browser
+            .until(&format!(
+                "document.querySelector('#clones')?.innerText.includes('{repository}')"
+            ))
+            .await;
+        assert_eq!(browser.value("document.querySelector('#token').value").await, "");
+    }
     browser.fill("#token", "s3cret").await;
     browser.click("[data-form=create] button.primary").await;
     browser.loaded("#checkout").await;

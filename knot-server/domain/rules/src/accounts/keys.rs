@@ -49,9 +49,6 @@ pub async fn add(
             "another user has this key, and a key identifies one user: use a different one",
         ));
     }
-    if let Some(key) = user.key(&fingerprint).filter(|key| key.restriction.token.is_none()) {
-        check_limits_named(&key.restriction, &wanted.restriction)?;
-    }
     let strong = caller.credential.has_second_factor(&user);
     let mut limits = wanted.restriction.clone();
     let has_scopes = caller.credential.scopes(caller.claims, &app.replica, &user).is_some();
@@ -67,6 +64,9 @@ pub async fn add(
     };
     if let Some(token) = token {
         restriction = restriction::until_token_ends(app, token, restriction)?;
+    }
+    if let Some(key) = user.key(&fingerprint).filter(|key| key.restriction.token.is_none()) {
+        check_limits_named(&key.restriction, &restriction, &wanted.restriction)?;
     }
     let (added, basis) = ((fingerprint.clone(), restriction.clone()), user.basis());
     let edit = app.replica.edit(caller.user, caller.author(), move |user| {
@@ -85,10 +85,19 @@ pub async fn add(
 }
 
 /// Returns an error if adding a key again would end a limit that the request does not mention.
-fn check_limits_named(stored: &Restriction, wanted: &KeyRestriction) -> Result<(), Problem> {
-    let (field, limit) = if stored.scopes.is_some() && wanted.scopes.is_none() {
+fn check_limits_named(
+    stored: &Restriction,
+    new: &Restriction,
+    wanted: &KeyRestriction,
+) -> Result<(), Problem> {
+    let may_do_more = stored
+        .scopes
+        .as_ref()
+        .is_some_and(|old| new.scopes.as_ref().is_none_or(|new| !new.is_subset(old)));
+    let lasts_longer = stored.expires.is_some_and(|old| new.expires.is_none_or(|new| new > old));
+    let (field, limit) = if may_do_more && wanted.scopes.is_none() {
         ("scopes", "limited scopes")
-    } else if stored.expires.is_some() && wanted.days.is_none() && wanted.expires.is_none() {
+    } else if lasts_longer && wanted.days.is_none() && wanted.expires.is_none() {
         ("days", "an expiry")
     } else {
         return Ok(());

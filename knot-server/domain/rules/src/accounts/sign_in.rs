@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use knot_core::{
+    clock::Timestamp,
     id::Id,
     model::{Basis, ProviderTrust, User},
     replica::Doc,
@@ -122,7 +123,7 @@ pub async fn with_passkey(
 ) -> Result<Proven, Problem> {
     let passkeys::Confirmed { user, factors, once } = passkeys::finish_sign_in(app, state, answer)?;
     users::check_enabled(&user)?;
-    if auth::provider::has_lapsed(&app.replica, &user, knot_core::clock::Timestamp::now()) {
+    if auth::provider::has_lapsed(&app.replica, &user, Timestamp::now()) {
         return Err(Problem::new(Code::Forbidden, auth::provider::LAPSED));
     }
     let used = second_factor::use_once(app, user.id(), once).await;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use knot_core::{
+    clock::Timestamp,
     id::{DocId, Id, Kind},
     model::{Authority, Group, Role, Server, SessionKey, Space, Template, Token, User},
     replica::{Changed, Doc},
@@ -171,7 +172,7 @@ pub(super) fn why_invalid(app: &App, credential: Credential) -> &'static str {
             "your API token was deleted: sign in again"
         }
         (Some(user), Credential::Token { .. } | Credential::Key { .. })
-            if provider::has_lapsed(&app.replica, &user, knot_core::clock::Timestamp::now()) =>
+            if provider::has_lapsed(&app.replica, &user, Timestamp::now()) =>
         {
             provider::LAPSED
         }

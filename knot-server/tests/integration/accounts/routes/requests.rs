@@ -68,11 +68,19 @@ impl Requests {
             }
         });
         let (root, anna) = (server.root().await, server.create_user("anna").await);
-        root.apply("name: open\nplatform: docker\nimage: busybox\nany_port: true\n").await.ok();
+        root.apply("name: open\nplatform: docker\nimage: busybox\nany_port: true\noutgoing: any\n")
+            .await
+            .ok();
         root.post("/groups", json!({"name": "lab"})).await.ok();
         let backup = Stored::create(&server).await;
-        root.apply("name: kept\nplatform: docker\nimage: x\nvolumes: {data: /data}\n").await.ok();
-        root.apply("name: git\nplatform: docker\nimage: x\nrepositories: '*'\n").await.ok();
+        root.apply(
+            "name: kept\nplatform: docker\nimage: x\nvolumes: {data: /data}\noutgoing: any\n",
+        )
+        .await
+        .ok();
+        root.apply("name: git\nplatform: docker\nimage: x\nrepositories: '*'\noutgoing: any\n")
+            .await
+            .ok();
         let token = json!({"name": "bot", "confined": {"templates": ["open", "kept", "git"]}});
         let token = anna.post("/me/tokens", token).await.ok()["secret"].as_str().map(str::to_owned);
         let (bot, bot_creates) = (Client { token, ..anna.clone() }, Cell::new(false));
@@ -297,7 +305,7 @@ impl Requests {
                 format!("name: {name}\nplatform: docker\nimage: x\n").into()
             }
             "PATCH /templates/{template}" | "POST /template-checks" => {
-                json!({"file": format!("name: {name}\nplatform: docker\nimage: x\n")})
+                json!({"file": format!("name: {name}\nplatform: docker\nimage: x\ngroups: all\noutgoing: any\n")})
             }
             "POST /templates/{template}/resolve" | "POST /spaces/{space}/resolve" => {
                 json!({"field": "description", "value": ""})

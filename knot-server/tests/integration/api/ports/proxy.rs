@@ -191,7 +191,9 @@ async fn each_direction_of_a_tcp_connection_can_be_closed_separately() {
     let program = fixture.program;
     let mut open =
         api_socket(&fixture, &format!("/spaces/web/connect?port={program}")).await.unwrap();
-    fixture.apply_template("features: {ports: false}\n").await;
+    fixture
+        .apply_template("features: {terminal: true, exec: true, ssh: true, ports: false}\n")
+        .await;
     let frame = loop {
         if let Message::Close(frame) = within(open.next()).await.unwrap().unwrap() {
             break frame.unwrap();

@@ -86,6 +86,49 @@ async fn a_share_through_an_older_server_ends_the_consent_too() {
 }
 
 #[tokio::test]
+async fn a_secret_for_all_spaces_reaches_an_unknown_repository_only_after_a_consent() {
+    let server = start_server().await;
+    let anna = anna_with_secrets(&server).await;
+    for (name, scope) in [("ALL", "*"), ("OF_TEMPLATE", "template:dev")] {
+        let secret = json!({"name": name, "kind": "variable", "value": "x", "scope": [scope]});
+        anna.post("/me/secrets", secret).await.ok();
+    }
+    anna.post("/me/secrets", json!({"name": "key", "kind": "ssh-key", "scope": ["*"]})).await.ok();
+    let gets = |space: &str| {
+        let variables = at_start(&server, space).variables;
+        let has_key = !key_names(&server, space).is_empty();
+        [variables.contains_key("ALL"), variables.contains_key("OF_TEMPLATE"), has_key]
+    };
+    for (name, repository) in [("app", json!({"url": APP})), ("plain", Value::Null)] {
+        assert_eq!(gets(&create(&anna, name, repository).await), [true; 3], "{name}");
+    }
+
+    let space = create(&anna, "tool", json!({"url": "https://git.example/stranger/tool"})).await;
+    assert_eq!(gets(&space), [false; 3]);
+    assert!(matches!(ask(&server, &space, Wanted::Keys {}, true), Reply::Keys { .. }), "the clone");
+    let denied = ask(&server, &space, Wanted::Keys {}, false);
+    assert!(
+        matches!(&denied, Reply::Denied { why } if why.contains("space consent")),
+        "{denied:?}"
+    );
+    let shown = anna.get("/spaces/tool/consent").await.ok();
+    assert_eq!(
+        (&shown["state"], &shown["secrets"]),
+        (&json!("clone-only"), &json!(["ALL", "OF_TEMPLATE", "key"]))
+    );
+    assert_eq!(anna.put("/spaces/tool/consent", json!({})).await.ok()["state"], "given");
+    assert_eq!(gets(&space), [true; 3]);
+
+    // The consent is for this repository only.
+    let other = json!({"repository_url": "https://git.example/stranger/other"});
+    anna.patch("/spaces/tool", other).await.ok();
+    assert_eq!(gets(&space), [false; 3]);
+    let team = TEMPLATE.replace("'*'", "git.example/stranger");
+    server.root().await.apply(&team).await.ok();
+    assert_eq!(gets(&space), [false, true, false]);
+}
+
+#[tokio::test]
 async fn a_strangers_commit_gets_a_token_only_for_its_clone() {
     let server = start_server().await;
     let anna = anna_with_secrets(&server).await;

@@ -99,7 +99,9 @@ impl Scene {
         let journals = Journals::new(server.directory.path().join("journals"), keyring.clone());
         server.app.journals.get_or_init(|| journals.clone());
         let team = forge.url("team");
-        let template = format!("name: box\nplatform: docker\nimage: x\nrepositories: ['{team}']\n");
+        let template = format!(
+            "name: box\nplatform: docker\nimage: x\noutgoing: any\nrepositories: ['{team}']\n"
+        );
         server.root().await.apply(&template).await.ok();
         let anna = server.create_user("anna").await;
         let secret = json!({"name": "forge", "kind": "token", "value": SECRET, "scope": [team]});

@@ -39,6 +39,11 @@ pub(super) fn check_confined_token(site: &Site) {
     let list: Value = serde_json::from_str(&bot("--json space ls").unwrap()).unwrap();
     let names: Vec<_> = list["spaces"].as_array().unwrap().iter().map(|one| &one["name"]).collect();
     assert_eq!(names, ["task"]);
+    // The release did not store whether an admin has allowed all hosts.
+    assert!(format!("{:?}", bot("space start task").unwrap_err()).contains("outgoing: any"));
+    fs::write(site.path("home/sandbox.yaml"), "name: sandbox\nplatform: local\noutgoing: any\n")
+        .unwrap();
+    site.knot(1, &format!("template apply {}", site.path("home/sandbox.yaml").display()));
     bot("space start task").unwrap();
     assert_eq!(bot("space exec task -- cat file").unwrap(), "confined\n");
     for refused in ["user ls", "space show work", "space create second --template sandbox"] {
