@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{
     command::knot,
-    fixture::{Client, PASSWORD, start_server},
+    fixture::{Client, start_server},
 };
 
 const PLAIN: &str = "name: lab\nplatform: docker\nimage: x\n";
@@ -115,14 +115,14 @@ async fn a_secret_variable_stays_secret_unless_the_request_says_otherwise() {
     set(json!({"exists": true, "secret": false})).await.problem("malformed_request");
     set(json!({})).await.problem("malformed_request");
 
-    let login = ["login", &root.base, "--name", "root", "--password-stdin"];
-    knot(&server, home.path(), &login, PASSWORD).await;
+    let token = ["--token", root.token.as_deref().unwrap()];
     for (line, shown) in [
         ("variable set TOKEN second", json!(null)),
         ("variable set TOKEN third --plain", json!("third")),
     ] {
-        let output = knot(&server, home.path(), &Vec::from_iter(line.split(' ')), "").await;
-        assert!(output.errors.is_empty(), "{}", output.errors);
+        let output =
+            knot(&server, home.path(), &Vec::from_iter(line.split(' ').chain(token)), "").await;
+        assert_eq!(output.code, Some(0), "{}", output.errors);
         assert_eq!(root.get("/variables").await.ok()["variables"][0]["value"], shown);
     }
 }
@@ -165,7 +165,7 @@ async fn a_list_that_was_read_earlier_returns_no_removed_right() {
 async fn adding_a_key_again_ends_no_limit_in_silence() {
     let server = start_server().await;
     let root = server.root().await;
-    let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
+    let key = crate::accounts::KEY;
     let add = async |body| root.post("/me/keys", body).await;
     add(json!({"key": key, "scopes": ["see-spaces"], "days": 1})).await.ok();
     assert_eq!(

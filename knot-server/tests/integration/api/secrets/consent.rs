@@ -1,14 +1,20 @@
 //! The consent that a space may use its owner's secrets, and what ends it.
 
 use knot_core::{
-    agent::workspace::Head,
+    agent::{
+        credentials::{Reply, Wanted},
+        workspace::Head,
+    },
     model::{Space, SpaceStatus, WorkspaceStatus},
     schema::Edit,
 };
 use knot_facts::secrets::remove_ended_consents;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{APP, LIBRARY, add_secrets, anna_with_secrets, both, create, token_when, twice};
+use super::{
+    APP, LIBRARY, TEMPLATE, add_secrets, anna_with_secrets, ask, at_start, both, create, key_names,
+    token_when, twice,
+};
 use crate::api::fixture::{Cluster, start_server, wait_until};
 
 #[tokio::test]
