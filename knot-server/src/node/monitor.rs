@@ -31,6 +31,8 @@ struct Monitor {
     stalls: Stalls,
     /// When the stall that prevents writes began, counted from `began`.
     stalled_since: Option<Duration>,
+    /// Since when the database has stored no changes of peers, counted from `began`.
+    behind_since: Option<Duration>,
     /// Logs the stalls that begin and end. Peers get them in pulses.
     logged: Probes,
     store: Debounce,
@@ -49,6 +51,7 @@ pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
     let mut monitor = Monitor {
         stalls: Stalls::watch(&node.config.data, node.store_calls.clone()),
         stalled_since: None,
+        behind_since: None,
         logged: Probes::default(),
         node,
         began: Instant::now(),
@@ -84,7 +87,11 @@ impl Monitor {
         let is_last = !vitals.is_healthy() && self.node.healthy_peers().into_iter().all(is_waiting);
         let stall = self.stalled_since.map(|since| self.began.elapsed().saturating_sub(since));
         health.set_refuses_writes(refuses_writes(stall, is_last));
-        health.set_handover(Handover::after(stall, is_last));
+        let (now, is_failing) = (self.began.elapsed(), self.is_failing(&vitals));
+        let since = self.stalled_since.or(is_failing.then_some(now));
+        self.behind_since = since.map(|since| self.behind_since.unwrap_or(since));
+        let behind = self.behind_since.map(|since| now.saturating_sub(since));
+        health.set_handover(Handover::after(behind, is_last));
         let stalled = pulses.lock().stalled();
         set_stalled(replica, stalled);
         replica.set_restored(self.node.freshness.now() == Freshness::Restored);
@@ -114,6 +121,15 @@ impl Monitor {
         if faults != self.faults && publish_faults(replica, &faults).await.is_ok() {
             self.faults = faults;
         }
+    }
+
+    /// Returns whether the database keeps refusing the changes of peers. A mirror stores them in memory, and a full disk
+    /// has a reserve for them.
+    fn is_failing(&self, vitals: &Vitals) -> bool {
+        vitals.faults.contains(&Fault::StoreFailing)
+            && !vitals.faults.contains(&Fault::DiskFull)
+            && !self.node.replica.is_mirror()
+            && matches!(*self.node.store.borrow(), StoreState::Failing(_))
     }
 
     /// Updates what this server says without its replica, and returns the vitals in it.

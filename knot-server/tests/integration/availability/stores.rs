@@ -30,7 +30,9 @@ fn a_cluster_of_three_stores_survives_outages_of_its_databases() {
     mysql.kill();
     cluster.wait_for_readiness(0, 503, "store: failed");
     cluster.wait_for_doctor(2, "cannot reach the database");
-    assert_eq!(cluster.space(0, &space)["observed"], "running");
+    assert_eq!(cluster.space(2, &space)["observed"], "running");
+    // It misses revocations now, and its peers do not.
+    cluster.get(0, "/spaces").problem("not_writable");
     cluster.post(0, "/groups", json!({"name": "refused"})).problem("not_writable");
     // Users still sign in, and each code still works once.
     let sign_in = json!({"user": "maya", "password": password, "code": phone.code(1)});

@@ -12,7 +12,7 @@ use tokio::{sync::watch, time::sleep};
 const FAIL_AFTER: Duration = Duration::from_secs(2);
 /// How long a fault must be gone before its check passes again.
 const RECOVER_AFTER: Duration = Duration::from_secs(10);
-/// How long a stall may last before open connections end. Not all of them can continue through another server.
+/// How long a stall or failure may last before open connections end. Not all of them can continue through another server.
 const OPEN_PATIENCE: Duration = Duration::from_secs(15);
 
 /// A condition for readiness.
@@ -141,10 +141,10 @@ impl Readiness {
     }
 }
 
-/// How far a server has handed its users to its peers, because a stall keeps it from learning of revocations.
+/// How far a server has handed its users to its peers, because a stalled or failing database hides revocations from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Handover {
-    /// It has no stall, or no peer is any better.
+    /// Its database works, or no peer is any better.
     #[default]
     None,
     /// It refuses new requests and connections.
@@ -154,7 +154,7 @@ pub enum Handover {
 }
 
 impl Handover {
-    /// Returns the handover after a stall of this length. `is_last` says that no peer is healthy.
+    /// Returns the handover after a stall or failure of this length. `is_last` says that no peer is healthy.
     pub fn after(stall: Option<Duration>, is_last: bool) -> Self {
         match stall.filter(|_| !is_last) {
             None => Self::None,

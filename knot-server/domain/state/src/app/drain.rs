@@ -14,7 +14,7 @@ pub enum DrainReason {
     Stopping,
     /// The server was removed from its cluster, so it no longer learns when users lose access.
     Removed,
-    /// The server waits for its database or its disk, so it does not learn of that either. A peer is healthy.
+    /// The server's database hangs or fails, so it does not learn of that either. A peer is healthy.
     Stalled,
 }
 
@@ -27,7 +27,7 @@ impl DrainReason {
                 "this server was removed from its cluster: connect through another server"
             }
             Self::Stalled => {
-                "this server waits for its database or its disk: connect through another server"
+                "this server's database hangs or fails: connect through another server"
             }
         }
     }
@@ -75,7 +75,7 @@ impl App {
         self.drain.is_cancelled() || self.health.handover() == Handover::All
     }
 
-    /// Rejects any credential while a stall hides revocations from this server, and a peer is healthy.
+    /// Rejects any credential while its database hides revocations from this server, and a peer is healthy.
     pub fn refuse_if_stalled(&self) -> Result<(), Problem> {
         let reason = DrainReason::Stalled;
         match self.health.handover() {

@@ -70,7 +70,7 @@ impl Ports {
                 return Err(ErrorReply::new(Code::Draining, "One moment", detail).with_retry());
             }
             Some(DrainReason::Stalled) => {
-                let detail = "This server waits for its database or its disk. Use another server.";
+                let detail = "This server's database hangs or fails. Use another server.";
                 return Err(ErrorReply::new(Code::NotWritable, "One moment", detail).with_retry());
             }
             Some(DrainReason::Removed) => {
