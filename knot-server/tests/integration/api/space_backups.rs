@@ -73,7 +73,7 @@ impl Stored {
     /// Like [`Self::give_to`], with the owner and the shares that a home would record now.
     async fn write_now(&mut self, server: &Server, space: &str) -> String {
         let (doc, snapshot) = (server.space(space), &mut self.snapshot);
-        (snapshot.space, snapshot.owner) = (doc.id(), Some(doc.owner()));
+        (snapshot.space, snapshot.owner) = (space.parse().unwrap(), Some(doc.owner()));
         snapshot.guests = doc.numbered_shares();
         self.give_to(server, space).await
     }
