@@ -112,7 +112,7 @@ async fn a_token_ends_when_it_expires_or_is_revoked_or_the_password_changes() {
 
 #[tokio::test]
 async fn a_token_deletes_itself_and_no_other() {
-    let server = crate::api::fixture::start_server().await;
+    let server = start_server().await;
     let (laptop, other) = (server.create_user("anna").await, server.sign_in("anna").await);
     server.sign_in_browser("anna").await.delete("/me/tokens/current").await.problem("not_found");
     laptop.delete("/me/tokens/current").await.ok();

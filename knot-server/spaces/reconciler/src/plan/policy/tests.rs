@@ -185,7 +185,7 @@ fn a_space_stops_when_its_owner_is_deleted_or_disabled() {
 
 #[test]
 fn a_schedule_starts_only_the_space_of_an_active_owner() {
-    let hours = knot_core::model::TimeRange { from: 60, to: 120 };
+    let hours = TimeRange { from: 60, to: 120 };
     let schedule = [("mon".to_owned(), hours)].into();
     let template = Template { schedule, schedule_starts: true, ..Template::default() };
     let rule = Schedule::new(&template.schedule, "UTC").unwrap().text().to_owned();
