@@ -194,7 +194,12 @@ pub(super) fn every_page() -> Vec<String> {
         overview(None),
         logs(Ok(pair())),
         logs(Err(text())),
-        Tab::Sharing(SharingTab { users: vec![pair()], offered_to: vec![pair()], ports: ports() }),
+        Tab::Sharing(SharingTab {
+            consent: String::new(),
+            users: vec![pair()],
+            offered_to: vec![pair()],
+            ports: ports(),
+        }),
         Tab::Settings(settings()),
     ];
     let failed =
