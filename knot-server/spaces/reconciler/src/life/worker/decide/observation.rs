@@ -67,7 +67,7 @@ pub(crate) struct Observation<S = Doc<Space>, T = Doc<Template>> {
     /// The time zone of the space's owner, if this server is the home.
     pub(crate) zone: String,
     /// The state of the space's owner, if this server is the home.
-    pub(crate) owner: policy::Owner,
+    pub(crate) owner: plan::policy::Owner,
     /// Names of the dependencies that do not run, if this server is the home.
     pub(crate) waits_for: Vec<String>,
     /// The engine index up to which stand-ins have seen the generation in `status` or a later one.
