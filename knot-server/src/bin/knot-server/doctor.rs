@@ -42,7 +42,7 @@ pub(crate) async fn run(config: &Config, options: &Doctor) -> Result<ExitCode, F
     if !options.no_trial {
         ask_once_started(config, &Request::Status).await?;
         if io::stderr().is_terminal() {
-            eprintln!("Trying the engines; --no-trial skips that");
+            eprintln!("Asking the servers for trials of their engines; --no-trial skips that");
         }
         trials = trials::run(&config.data, options.trial).await?;
     }

@@ -118,7 +118,7 @@ impl Unkept {
                 "an admin can check the keeper's engine and network"
             }
             Self::Late(_) => "an admin can check the home's engine, load and network",
-            Self::HomeAway => "an admin can start that server, or the owner can continue the space",
+            Self::HomeAway => "an admin can start that server",
             Self::NotRestored => "start the space to try again",
             Self::NotStarted => "start the space once",
             Self::KeeperAway(_) => "an admin can start that server, or add another one",

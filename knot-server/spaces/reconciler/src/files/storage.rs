@@ -191,11 +191,14 @@ impl<'a> Storage<'a> {
                 }
             }
         }
+        // The record may be behind, and a helper would create a missing volume anew, without files.
+        let listed = self.driver.list_volumes().await?;
+        let exists = |id| listed.as_ref().is_none_or(|all| all.iter().any(|found| found.id == id));
         for (tree, volume) in self.volumes() {
             let in_use = engine_id(volume.id(), &volume, Some(&self.space));
             let names = volumes::status(self.context, volume.id()).archived;
             for name in names.difference(&volume.discard).cloned() {
-                if let Some(id) = name.parse().ok().filter(|id| *id != in_use) {
+                if let Some(id) = name.parse().ok().filter(|id| *id != in_use && exists(*id)) {
                     archived.push(Archived {
                         tree: tree.clone(),
                         name,

@@ -83,6 +83,10 @@ fn lasting_notices(status: &SpaceStatus, event: &Event) -> Vec<SpaceNotice> {
             | Event::Interrupted { .. }
             | Event::Adopted(..)
             | Event::Recovered(_) => is_transient,
+            // These say what the files were that the new ones replace.
+            Event::Files(FilesEvent::Installed(_)) => {
+                matches!(notice.topic, NoticeTopic::VolumeEmptied | NoticeTopic::VolumeRestored)
+            }
             Event::Checked(topic, _) => notice.topic == *topic,
             Event::JobSeen(_) => notice.topic == NoticeTopic::ManagedElsewhere,
             _ => false,

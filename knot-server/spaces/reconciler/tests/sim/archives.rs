@@ -1,5 +1,8 @@
 //! A home knows which of its archives have the last files of a space.
 
+use knot_core::model::BackupReason;
+use knot_facts::volumes::engine_id;
+
 use crate::{
     user::files,
     world::{World, play},
@@ -11,6 +14,26 @@ async fn replace_volume(world: &mut World) {
     world.back_up().await;
     world.prune("data");
     world.settle().await;
+}
+
+#[test]
+fn an_archive_that_the_engine_has_lost_gets_no_empty_backup() {
+    play(1, async |world| {
+        world.start().await;
+        world.write("work", "work");
+        let volume = world.volume("data");
+        let old = engine_id(volume.id(), &volume, Some(&world.doc()));
+        world.move_to(1).await;
+        world
+            .until("the archive", |world| world.volume_status("data", 0).archived.pop_first())
+            .await;
+        world.engines[0].lose_volume(old);
+        world.enable_store().await;
+        world.back_up().await;
+        world.settle().await;
+        assert!(world.volumes(0).is_empty(), "the volume was created anew");
+        assert!(world.backups().iter().all(|one| one.reason != BackupReason::Archived));
+    });
 }
 
 #[test]

@@ -106,6 +106,9 @@ fn ends(warning: &SpaceNotice, event: &Event, before: &SpaceStatus) -> bool {
         Event::Entered(Gone) => true,
         Event::Entered(Stopped) => !text(before).contains("it was idle"),
         Event::StartBegun(_) => warning.topic == NoticeTopic::SystemReset && before.ready.is_some(),
+        Event::Files(FilesEvent::Installed(_)) => {
+            [NoticeTopic::VolumeEmptied, NoticeTopic::VolumeRestored].contains(&warning.topic)
+        }
         Event::Checked(topic, _) => warning.topic == *topic,
         _ => false,
     }
