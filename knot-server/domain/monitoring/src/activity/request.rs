@@ -20,7 +20,7 @@ use knot_api::{
 };
 use knot_core::{
     id::{ChangeHash, DocId, Id},
-    model::{Space, User},
+    model::{Space, User, Volume},
     replica::{CausalityToken, Memo, Replica, StoredMemo},
     schema::{Entity as _, Scalar},
 };
@@ -126,6 +126,7 @@ impl Request {
                 None => objects.push(named(replica, kind, value)),
             }
         }
+        objects.extend(space_of_volume(replica, &objects));
         // The response can show more documents than an entry has objects.
         objects.sort_by_key(|object| !is_named(object));
         objects.truncate(MAX_OBJECTS);
@@ -234,6 +235,15 @@ fn object(replica: &Replica, doc: DocId, heads: &[ChangeHash], changed: bool) ->
         change: change.map(ChangeHash::to_string),
         fields: Vec::new(),
     }
+}
+
+/// Returns the space of the volume among some objects, unless they name one. Volumes of different spaces share names.
+fn space_of_volume(replica: &Replica, objects: &[ActivityObject]) -> Option<ActivityObject> {
+    let of_kind = |kind: &str| objects.iter().find(|object| object.kind == kind);
+    let id =
+        of_kind("volume").filter(|_| of_kind("space").is_none())?.id.parse::<Id<Volume>>().ok()?;
+    let space = replica.get(id).or_else(|| replica.deleted(id))?.space;
+    (!space.uuid().is_nil()).then(|| notes::document(replica, "space", space.into()))
 }
 
 /// Returns the object that a part of the path refers to, which can be its name or id.

@@ -94,6 +94,7 @@ pub async fn accept(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>,
     names::check_certain("space", key)?;
     // Otherwise, an earlier attempt of the same request has succeeded.
     if space.is_offered_to(caller.user) {
+        note_document(&app.replica, "user", space.owner());
         let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
         check_names(&Lookup::new(app), &space, &user)?;
         check_template(app, &space, caller.user, "you").await?;

@@ -14,9 +14,15 @@ fn unnamed<'a>(phrase: &'a str, entry: &ActivityEntry) -> Vec<&'a str> {
         let kind = if kind == "keys" { "key" } else { kind };
         entry.objects.iter().any(|object| object.kind == kind && !object.name.is_empty())
     };
-    // Users need no name for their own things, and a backup can be restored to its own space.
-    let is_optional =
-        |kind: &str| kind == "owner" || (kind, &*entry.action) == ("original", "restore-backup");
+    // Users need no name for their own things, and not every volume has a space or every restore an original.
+    let is_optional = |kind: &str| {
+        matches!(
+            (kind, &*entry.action),
+            ("owner", _)
+                | ("original", "restore-backup")
+                | ("space", "change-volume" | "delete-volume" | "discard-volume")
+        )
+    };
     let kinds = phrase.split(['{', '}']).skip(1).step_by(2);
     kinds.filter(|kind| !is_optional(kind) && !is_named(kind)).collect()
 }

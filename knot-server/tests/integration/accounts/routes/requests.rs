@@ -235,7 +235,9 @@ impl Requests {
             "id" if route.path.contains("/passkeys/") => {
                 let (user, id) = (field(owner.get("/me").await.ok(), "id"), name.clone());
                 let add = move |edit: &mut Edit<'_, model::User>| {
-                    edit.put(model::User::passkeys, &id, model::Passkey::default());
+                    let passkey =
+                        model::Passkey { label: "phone".to_owned(), ..Default::default() };
+                    edit.put(model::User::passkeys, &id, passkey);
                     Ok(())
                 };
                 self.server

@@ -28,7 +28,6 @@ pub async fn attach(
 ) -> Result<Committed<Volume>, Problem> {
     let volume = find(app, caller, key)?;
     let space = Lookup::new(app).find_for(caller, &space, SpaceAction::Volumes)?;
-    note_document(&app.replica, "space", space.id());
     before_share::check_old_files(caller, &space)?;
     if !volume.is_attached(volume.id()) {
         super::refuse_if_retained(app, &volume)?;
