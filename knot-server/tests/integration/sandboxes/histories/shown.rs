@@ -70,7 +70,7 @@ async fn a_space_cannot_change_the_diff_of_its_branch() {
     let page = fetch(request("/review")).await.text;
     for text in [&command.output, &through_mcp(&scene, token).await, &page] {
         let (pushed, rest) = text.split_once("Not pushed").expect(&command.errors);
-        let lists = ["2 commits", "Configure", "#merged is no order", "2 files", "added, +2 -0"];
+        let lists = ["2 commits", "Configure", "#merged is no order", "1 file", "added, +2 -0"];
         for part in lists.into_iter().chain(["+require_login = no", "+image: postgres:15"]) {
             assert!(pushed.contains(part), "{part}: {text}");
         }
