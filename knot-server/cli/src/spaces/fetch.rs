@@ -144,16 +144,14 @@ pub(super) async fn run(
         "submodules": Vec::from_iter(inner), "left_out": outcome.left_out,
     });
     context.output.show(&result, |_| visible(&text(&target, &commit, &pushed, &outcome)))?;
-    lack.map_or(Ok(()), |lack| {
-        Err(Failure::operation(format!("{target} lacks work of {name}: {lack}")))
-    })
+    lack.map_or(Ok(()), |lack| Err(Failure::operation(format!("{target} is incomplete: {lack}"))))
 }
 
 /// Returns why the fetch is incomplete, if it is. `is_unread` means that a pushed commit has replaced the space's.
 fn lack(outcome: &Outcome, is_unread: bool, branch: Option<&str>) -> Option<&'static str> {
     if is_unread && branch.is_none() {
         return Some(
-            "only its pushed commits have arrived; start the space and fetch again, or name a pushed branch to fetch only that one",
+            "only its pushed commits have arrived, for the reason above; name a pushed branch to fetch only that one",
         );
     }
     (!outcome.left_out.is_empty())
