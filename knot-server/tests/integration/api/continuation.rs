@@ -65,6 +65,7 @@ impl Scene {
         let snapshot = Snapshot {
             reference: SnapshotRef { repository, id: "ab".repeat(32) },
             space: self.space.parse().unwrap(),
+            guests: self.cluster.a.space(&self.space).numbered_shares(),
             time: Timestamp(50_530_000),
             files_of: self.cluster.a.space(&self.space).volumes_reset_at,
             owner: Some(self.cluster.a.space(&self.space).owner()),
@@ -199,6 +200,13 @@ async fn the_offer_says_what_is_known_against_its_copy() {
     let held = Held { images, ..Held::default() };
     scene.cluster.a.replica.publish_record(Held::subject(id), &held).await.unwrap();
     assert_eq!(scene.field(&scene.anna, "continuation").await["warnings"], json!([damaged]));
+
+    scene.cluster.a.create_user("carl").await;
+    scene.anna.post("/spaces/api/shares", json!({"user": "carl"})).await.ok();
+    assert_has(
+        scene.field(&scene.anna, "continuation").await,
+        "guests get the files that were deleted",
+    );
 }
 
 #[tokio::test]

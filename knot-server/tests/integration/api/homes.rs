@@ -165,8 +165,8 @@ async fn rights_are_checked_after_the_wait() {
     let (anna, alpha) = (&scene.anna, &scene.cluster.a);
     let (root, bert) = (alpha.root().await, alpha.create_user("bert").await);
     let id = scene.create_on_beta("dev").await;
-    Stored::create(alpha).await.give_to(alpha, &id).await;
     anna.post("/spaces/dev/shares", json!({"user": "bert"})).await.ok();
+    Stored::create(alpha).await.write_now(alpha, &id).await;
 
     let path = format!("/spaces/{id}/backups/latest/restore");
     let unshare = anna.post("/spaces/dev/unshare", json!({"user": "bert"}));

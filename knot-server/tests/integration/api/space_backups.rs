@@ -71,7 +71,7 @@ impl Stored {
     }
 
     /// Like [`Self::give_to`], with the owner and the shares that a home would record now.
-    async fn write_now(&mut self, server: &Server, space: &str) -> String {
+    pub(crate) async fn write_now(&mut self, server: &Server, space: &str) -> String {
         let (doc, snapshot) = (server.space(space), &mut self.snapshot);
         (snapshot.space, snapshot.owner) = (space.parse().unwrap(), Some(doc.owner()));
         snapshot.guests = doc.numbered_shares();

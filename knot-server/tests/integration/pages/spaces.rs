@@ -136,13 +136,15 @@ fn the_cards_and_the_tab_for_sharing_offer_the_same_ports() {
             number,
             name: None,
             access,
+            users: Vec::new(),
             lacks_http,
             ..web.clone()
         });
     }
+    ports.ports.push(knot_api::ports::Port { number: 8080, private: true, ..web });
     let offered = |page: String| {
         let has_form = |number: &u16| page.contains(&format!("/ports/{number}\""));
-        [80, 81, 82, 5173, 5432, 6379].into_iter().filter(has_form).collect::<Vec<_>>()
+        [80, 81, 82, 5173, 5432, 6379, 8080].into_iter().filter(has_form).collect::<Vec<_>>()
     };
     let overview = Tab::Overview(OverviewTab { ports: ports.clone(), ..OverviewTab::default() });
     for tab in [overview.clone(), Tab::Sharing(SharingTab { ports, ..SharingTab::default() })] {

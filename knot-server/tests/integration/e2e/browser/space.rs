@@ -125,6 +125,21 @@ async fn a_detected_port_is_on_every_page_and_can_be_shared_from_its_card() {
     let access = format!("document.querySelector('#port-{number} .access')");
     browser.until(&format!("{access}.innerText.includes('Everyone signed in')")).await;
     assert_eq!(detected().unwrap()["access"], "signed-in");
+
+    knot_server(&["admin", "anna", "--data", path(&cluster.data(1))]);
+    let dialog = format!("#share-port-{number}");
+    browser.click(&format!("#port-{number} .access [popovertarget]")).await;
+    browser.fill(&format!("#port-user-{number}"), "anna").await;
+    browser.click(&format!("{dialog} .row button")).await;
+    browser.until(&format!("{access}.innerText.includes('Users of this space, and anna')")).await;
+    assert_eq!(detected().unwrap()["users"][0], "anna");
+    browser.click(&format!("#port-{number} .access [popovertarget]")).await;
+    browser.click(&format!("{dialog} [data-method=DELETE] button")).await;
+    browser
+        .until(&format!(
+            "{access}.querySelector('span').innerText.trim() === 'Users of this space'"
+        ))
+        .await;
     browser.set_width(390).await;
     assert_eq!(browser.value(TOO_WIDE).await, false);
 }
