@@ -230,7 +230,7 @@ async fn a_client_ends_its_stream_with_the_words_of_the_server() {
 async fn only_the_server_says_whose_guest_command_it_is() {
     let (server, root) = server_with_space().await;
     let bert = server.create_user("bert").await;
-    root.post("/spaces/web/share", json!({"user": "bert"})).await.ok();
+    root.post("/spaces/web/shares", json!({"user": "bert"})).await.ok();
     let id = bert.get("/me").await.ok()["id"].as_str().unwrap().parse::<Uuid>().unwrap();
     for (client, expected) in [(&root, None), (&bert, Some(id))] {
         let mut link = Link::attached(&server, client, "exec").await;

@@ -424,7 +424,7 @@ async fn every_end_of_a_guest_kills_that_guests_programs() {
         let id = anna.create_space("web", "box").await;
         anna.post("/spaces/web/stop", json!({})).await.ok();
         let cleo = server.create_user("cleo").await.get("/me").await.ok()["id"].take();
-        anna.post("/spaces/web/share", json!({"user": "cleo"})).await.ok();
+        anna.post("/spaces/web/shares", json!({"user": "cleo"})).await.ok();
         anna.post("/spaces/web/start", json!({})).await.ok();
         let home = tokio::spawn(lapsed::follow(server.app.clone()));
         let ended = match end {

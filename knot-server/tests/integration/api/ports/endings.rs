@@ -8,10 +8,11 @@ use super::{proxy::socket, *};
 async fn the_ports_of_a_disabled_owner_rest_and_nobody_starts_the_space() {
     let fixture = Fixture::start().await;
     let (root, space) = (fixture.server.root().await, format!("/spaces/{}", fixture.space));
+    fixture.set_access("signed-in").await;
+    let (cookie, origin) = (fixture.port_cookie("bert").await, fixture.origin());
     for access in ["public", "signed-in"] {
         fixture.set_access(access).await;
         let visit = async || fetch(token(fixture.get("/echo"), &fixture.bert)).await;
-        let (cookie, origin) = (fixture.port_cookie("bert").await, fixture.origin());
         let headers = [("cookie", cookie.as_str()), ("origin", origin.as_str())];
         let mut open = socket(&fixture, &headers).await.unwrap();
 
