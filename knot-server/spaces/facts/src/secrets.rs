@@ -38,6 +38,8 @@ pub const MAX_VARIABLES_SIZE: usize = 48 << 10;
 pub struct Grants {
     /// The environment variables.
     pub variables: BTreeMap<String, String>,
+    /// Whether any of them is a secret of the owner, and not of the template.
+    pub has_owners_variable: bool,
     /// The logins to registries, by host and port. They must not enter the space.
     pub registries: BTreeMap<String, RegistryAuth>,
     /// The settings for git.
@@ -72,6 +74,7 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
                     tracing::warn!(space = %space.id(), secret = %secret.id(), "too many variables: one is left out");
                     continue;
                 }
+                grants.has_owners_variable |= secret.owner.is_some();
                 grants.variables.entry(secret.name.clone()).or_insert(value);
             }
             Some(SecretKind::Registry) if is_granted => {

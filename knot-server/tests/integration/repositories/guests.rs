@@ -16,6 +16,9 @@ fn share_a_running_space(scene: &Scene, lines: &str, check: impl Fn(&str, bool))
     scene.apply(&format!("{lines}{secret}")).unwrap();
     let variable = scene.name.to_uppercase();
     scene.add_secret("variable", &variable, "owners-value", &format!("template:{}", scene.name));
+    // The template's own secrets are for all its users, so they keep no guest out.
+    let of_team = json!({"name": "TEAM", "kind": "variable", "value": "for-all", "scope": ["*"]});
+    scene.site.cluster.post(0, &format!("/templates/{}/secrets", scene.name), of_team).ok();
     let space = scene.create_with("--param key=owners-key");
     scene.wait_until_running(&space);
     check(&space, true);

@@ -49,7 +49,7 @@ impl Setup<'_> {
 
     /// Returns whether this start gets neither the owner's variables nor the network of the owner's other spaces.
     pub(crate) fn fits_guests(&self) -> bool {
-        self.grants.variables.is_empty()
+        !self.grants.has_owners_variable
             && (self.space.is_apart() || !self.driver.platform().runs_containers())
     }
 
