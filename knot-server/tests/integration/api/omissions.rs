@@ -1,5 +1,9 @@
 //! What a request leaves out, or has not changed, never widens access.
 
+use knot_core::{
+    generation::Generation,
+    model::{ObservedState, SpaceStatus},
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -71,11 +75,15 @@ async fn a_confined_token_reaches_any_host_only_while_its_template_says_so() {
     assert!(exported.contains("outgoing: any"), "{exported}");
     let token = root.post("/me/tokens", wanted).await.ok()["secret"].as_str().map(str::to_owned);
     let bot = Client { token, ..root.clone() };
-    bot.create_space("first", "lab").await;
+    let space = bot.create_space("first", "lab").await;
+    let generation = Generation { term: 1, n: 1 };
+    let running =
+        SpaceStatus { state: ObservedState::Running, generation, ..SpaceStatus::default() };
+    server.publish_status(&space, running).await;
 
     root.apply(PLAIN).await.ok();
     bot.post("/spaces", json!({"name": "second", "template": "lab"})).await.problem("forbidden");
-    bot.post("/spaces/first/start", json!({})).await.problem("invalid_template");
+    bot.post("/spaces/first/restart", json!({})).await.problem("invalid_template");
 }
 
 #[tokio::test]

@@ -50,7 +50,7 @@ async fn a_form_undoes_no_change_of_another_admin() {
     let role = roles.as_array().unwrap().iter().find(|role| role["name"] == "support").unwrap();
     assert_eq!(
         (&role["description"], &role["permissions"]),
-        (&json!("Helps"), &json!(["see-spaces", "activity"]))
+        (&json!("Helps"), &json!(["activity", "see-spaces"]))
     );
 
     browser.open(&server.url("/variables")).await;

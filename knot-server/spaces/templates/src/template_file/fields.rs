@@ -44,7 +44,7 @@ pub(super) enum OutgoingForm {
 }
 
 /// The groups that may use a template.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Groups {
     /// `all` or "*" for all users, or the names of groups with commas between them.

@@ -183,6 +183,7 @@ pub(crate) struct Form {
     pub(super) shutdown_script: Option<String>,
     /// Groups whose members can see and use the template. With `all`, the default of a new template, all users can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>)]
     pub(super) groups: Option<Groups>,
     /// Zones for the spaces; a leading `!` excludes a zone. With `[]`, the default of a new template, any zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -33,6 +33,9 @@ pub fn schema(icons: &[&str]) -> Value {
         persist.insert("type".to_owned(), json!("string"));
         persist.insert("enum".to_owned(), json!([Persist::All, Persist::Volumes]));
     }
+    if let Some(Value::Object(groups)) = schema.pointer_mut("/properties/groups") {
+        groups.insert("type".to_owned(), json!(["array", "string", "null"]));
+    }
     if let Some(Value::Object(icon)) = schema.pointer_mut("/properties/icon") {
         icon.insert("examples".to_owned(), json!(icons));
     }

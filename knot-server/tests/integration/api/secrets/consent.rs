@@ -126,8 +126,13 @@ async fn a_secret_for_all_spaces_reaches_an_unknown_repository_only_after_a_cons
     assert_eq!(gets(&space), [true; 3]);
 
     // The consent is for this repository only.
-    let other = json!({"repository_url": "https://git.example/stranger/other"});
-    anna.patch("/spaces/tool", other).await.ok();
+    let mut other = server.space(&space).repository.unwrap();
+    other.url = "https://git.example/stranger/other".to_owned();
+    let correct = move |edit: &mut Edit<'_, Space>| {
+        edit.set(Space::repository, Some(other));
+        Ok(())
+    };
+    server.replica.edit(space.parse().unwrap(), server.author(), correct).await.unwrap();
     assert_eq!(gets(&space), [false; 3]);
     let team = TEMPLATE.replace("'*'", "git.example/stranger");
     server.root().await.apply(&team).await.ok();
