@@ -108,9 +108,10 @@ fn complete(
         "this server knows no release of the editor: name a file, or an address with --sha256";
     let no_checksum =
         "an address needs its checksum: add --sha256 with the value on the page of the release";
-    let mut request = FetchEditor::default();
-    request.url = url.or(known_url).ok_or_else(|| Failure::usage(no_address))?;
-    request.sha256 = sha256.or(known_sha256).ok_or_else(|| Failure::usage(no_checksum))?;
+    let request = FetchEditor {
+        url: url.or(known_url).ok_or_else(|| Failure::usage(no_address))?,
+        sha256: sha256.or(known_sha256).ok_or_else(|| Failure::usage(no_checksum))?,
+    };
     Ok(request)
 }
 

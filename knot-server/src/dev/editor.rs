@@ -82,8 +82,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_an_answer_or_an_option_adds_the_editor() {
-        let mut empty = Editor::default();
-        empty.known = KnownEditor::of("x86_64");
+        let empty = Editor { known: KnownEditor::of("x86_64"), ..Editor::default() };
         let (mut complete, unknown) = (empty.clone(), Editor::default());
         complete.releases.push(EditorRelease::default());
         let url = empty.known.as_ref().unwrap().url.as_str();

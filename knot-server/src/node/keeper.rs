@@ -45,9 +45,7 @@ pub(super) fn limits() -> Result<Limits, String> {
         let size = text.map(|text| knot_input::size::parse(&text.to_string_lossy()));
         size.transpose().map_err(|error| format!("cannot use {variable}: {error}"))
     };
-    let mut limits = Limits::default();
-    limits.reserve = size(RESERVE_VARIABLE)?;
-    limits.max_size = size(MAX_SIZE_VARIABLE)?;
+    let limits = Limits { reserve: size(RESERVE_VARIABLE)?, max_size: size(MAX_SIZE_VARIABLE)? };
     Ok(limits)
 }
 

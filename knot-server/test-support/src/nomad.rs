@@ -242,11 +242,13 @@ pub fn csi(key: &str) -> BTreeMap<String, NomadCsi> {
     let map = |pairs: [(&str, &str); 2]| {
         BTreeMap::from(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
     };
-    let mut csi = NomadCsi::default();
-    csi.parameters = map([("clusterID", "tests"), ("pool", "spaces")]);
-    csi.secrets = map([("userID", "knot"), ("userKey", key)]);
-    csi.fs_type = Some("ext4".to_owned());
-    csi.mount_flags = vec!["noatime".to_owned()];
+    let csi = NomadCsi {
+        parameters: map([("clusterID", "tests"), ("pool", "spaces")]),
+        secrets: map([("userID", "knot"), ("userKey", key)]),
+        fs_type: Some("ext4".to_owned()),
+        mount_flags: vec!["noatime".to_owned()],
+        ..NomadCsi::default()
+    };
     BTreeMap::from([("disks".to_owned(), csi)])
 }
 

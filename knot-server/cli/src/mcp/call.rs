@@ -252,8 +252,7 @@ mod tests {
 
     #[test]
     fn a_stop_is_explained_by_the_time_to_live_or_by_the_cause_of_the_space() {
-        let mut deadline = Deadline::default();
-        deadline.at = "1970-01-01T00:01:00Z".to_owned();
+        let deadline = Deadline { at: "1970-01-01T00:01:00Z".to_owned(), ..Deadline::default() };
         let mut space = Space {
             desired: Desired::Running,
             observed: Observed::Running,

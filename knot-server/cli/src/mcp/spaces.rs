@@ -121,9 +121,11 @@ pub(super) async fn stop(call: &Call<'_>) -> Answer {
 }
 
 pub(super) async fn extend(call: &Call<'_>) -> Answer {
-    let mut request = ExtendSpace::default();
-    request.seconds = Some(parse_ttl(call.arguments.text("by")).map_err(Failure::usage)?);
-    // The read finds a server that responds. A repeated extension would count twice.
+    let request = ExtendSpace {
+        seconds: Some(parse_ttl(call.arguments.text("by")).map_err(Failure::usage)?),
+        // The read finds a server that responds. A repeated extension would count twice.
+        ..ExtendSpace::default()
+    };
     let id = call.read_space().await?.value.id;
     let target = routes::EXTEND_SPACE.at([&id]);
     let space: Space = call.client.send(&target, Body::Json(&request)).await?.value;

@@ -74,9 +74,10 @@ pub(crate) async fn request_restart(
     progress: &Progress,
 ) -> Result<ApiResponse<Space>, Failure> {
     let before = read_space(client, name).await?.value;
-    let mut request = RestartService::default();
-    request.empty_volumes = empty_volumes;
-    request.restarts = service_of(&before, service).map(|one| one.restarts);
+    let request = RestartService {
+        empty_volumes,
+        restarts: service_of(&before, service).map(|one| one.restarts),
+    };
     let target = routes::RESTART_SERVICE.at([before.id.as_str(), service]);
     let accepted: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
     let Some(limit) = limit else { return Ok(accepted) };

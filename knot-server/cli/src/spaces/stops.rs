@@ -16,8 +16,7 @@ pub(super) async fn postpone(
     name: &str,
     seconds: Option<u32>,
 ) -> Result<(), Failure> {
-    let mut request = Postpone::default();
-    request.seconds = seconds;
+    let request = Postpone { seconds };
     let target = routes::POSTPONE_STOP.at([name]);
     let response: ApiResponse<Space> =
         context.client()?.send(&target, Body::Json(&request)).await?;

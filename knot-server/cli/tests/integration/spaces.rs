@@ -185,8 +185,10 @@ fn a_copy_and_a_deletion_name_the_cause_of_their_end() {
 #[test]
 fn an_undelete_names_the_newer_work_of_an_old_home() {
     let mut dev = space("stopped", "stopped", "2.1");
-    let mut files = knot_api::SpaceFiles::default();
-    files.awaited_work = Some("beta may have newer work".to_owned());
+    let files = knot_api::SpaceFiles {
+        awaited_work: Some("beta may have newer work".to_owned()),
+        ..knot_api::SpaceFiles::default()
+    };
     dev["files"] = json!(files);
     let done = Json(json!({"id": "11", "name": "dev", "notes": []}));
     let undelete = axum::routing::post(move || async move { done });

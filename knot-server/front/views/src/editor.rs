@@ -8,11 +8,12 @@ use knot_server_state::app::App;
 pub fn show(app: &App) -> Editor {
     let (stored, mut editor) = (app.replica.get(model::Editor::id()), Editor::default());
     for (architecture, stored) in stored.iter().flat_map(|stored| stored.all()) {
-        let mut release = EditorRelease::default();
-        release.is_here = app.editors.get().is_some_and(|archives| archives.has(&stored.checksum));
-        (release.architecture, release.version, release.sha256) =
-            (architecture.clone(), stored.version, stored.checksum);
-        editor.releases.push(release);
+        editor.releases.push(EditorRelease {
+            is_here: app.editors.get().is_some_and(|archives| archives.has(&stored.checksum)),
+            architecture: architecture.clone(),
+            version: stored.version,
+            sha256: stored.checksum,
+        });
     }
     editor.known = KnownEditor::of(std::env::consts::ARCH);
     editor.arriving_bytes = app.editors.get().map_or(0, |archives| archives.arriving_bytes());

@@ -13,8 +13,7 @@ use crate::{ports, spaces::services::recorded};
 pub async fn seen_by(app: &App, caller: &Caller, space: &Doc<Space>) -> Services {
     let status: SpaceStatus =
         app.replica.record(space.id(), space.placement.server).unwrap_or_default();
-    let mut all = Services::default();
-    all.services = recorded(space, &status);
+    let mut all = Services { services: recorded(space, &status) };
     if all.services.iter().any(|one| one.state != ServiceState::Stopped) {
         for port in ports::seen_by(app, caller, space).await.ports {
             let owner =

@@ -58,8 +58,7 @@ impl Transport for Link {
 }
 
 fn keeper_on(server: &Server) -> Keeper {
-    let mut limits = Limits::default();
-    limits.reserve = Some(0);
+    let limits = Limits { reserve: Some(0), ..Limits::default() };
     Keeper::new(server.replica.clone(), server.replica.me(), server.directory.path(), limits)
 }
 

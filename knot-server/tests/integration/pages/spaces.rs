@@ -158,9 +158,12 @@ fn the_cards_and_the_tab_for_sharing_offer_the_same_ports() {
 #[test]
 fn the_overview_shows_how_files_are_kept_only_to_operators_or_if_they_are_at_risk() {
     let render = |may, is_problem| {
-        let mut files = knot_api::SpaceFiles::default();
-        files.message = "both servers use the same engine".to_owned();
-        (files.time, files.is_problem) = (Some("2026-11-22T08:12:00Z".to_owned()), is_problem);
+        let files = knot_api::SpaceFiles {
+            message: "both servers use the same engine".to_owned(),
+            time: Some("2026-11-22T08:12:00Z".to_owned()),
+            is_problem,
+            ..Default::default()
+        };
         let space = owned(Space { files: Some(files), ..running() });
         let page = details(Observed::Running, Tab::Overview(OverviewTab::default()));
         rendered(&SpacePage { chrome: chrome_for(may), space, ..page })

@@ -220,8 +220,10 @@ impl Plan {
         let has_work = self.has_work;
         let unpushed = async move {
             let Some(words) = words else {
-                let mut changes = ReviewChanges::default();
-                changes.problem = Some(NOT_SEARCHED.to_owned());
+                let changes = ReviewChanges {
+                    problem: Some(NOT_SEARCHED.to_owned()),
+                    ..ReviewChanges::default()
+                };
                 return has_work.then_some(changes);
             };
             Some(asker.ask(words).await)

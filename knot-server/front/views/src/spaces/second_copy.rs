@@ -17,11 +17,13 @@ use knot_server_state::app::{App, cluster::server_name};
 pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
     let Standing { copy, files_time, shortfall, unsaved_archives, .. } =
         standing(&app.replica, space);
-    let mut files = SpaceFiles::default();
-    files.time = files_time.map(|time| time.to_string());
-    files.is_problem =
-        unsaved_archives.is_some() || shortfall.as_ref().is_some_and(|one| one.is_problem);
-    files.reason = shortfall.map(|one| one.why);
+    let mut files = SpaceFiles {
+        time: files_time.map(|time| time.to_string()),
+        is_problem: unsaved_archives.is_some()
+            || shortfall.as_ref().is_some_and(|one| one.is_problem),
+        reason: shortfall.map(|one| one.why),
+        ..SpaceFiles::default()
+    };
     let archives = unsaved_archives.as_ref().filter(|why| files.reason.as_ref() != Some(*why));
     let archives = archives.map(|why| format!("; {why}"));
     files.unsaved_archives = unsaved_archives;

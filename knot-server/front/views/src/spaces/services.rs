@@ -13,8 +13,7 @@ pub(crate) fn recorded(space: &Space, status: &SpaceStatus) -> Vec<Service> {
         let request = space.service_restarts.get(name);
         let is_requested = request.is_some_and(|one| one.is_pending(status.generation, &own));
         let problem = workspace.home_problems.iter().find(|one| one.subject == *name);
-        let mut service = Service::default();
-        service.state = match (own.phase, problem.map(|one| one.kind)) {
+        let state = match (own.phase, problem.map(|one| one.kind)) {
             _ if !is_alive => ServiceState::Stopped,
             _ if is_requested => ServiceState::Restarting,
             (ServicePhase::Restarting, _) => ServiceState::Restarting,
@@ -25,16 +24,21 @@ pub(crate) fn recorded(space: &Space, status: &SpaceStatus) -> Vec<Service> {
             _ if is_provisioning => ServiceState::Starting,
             _ => ServiceState::Running,
         };
-        let has_trouble = matches!(service.state, ServiceState::KeepsEnding | ServiceState::Failed);
-        service.detail = problem.filter(|_| has_trouble).map(|one| one.message.clone());
-        service.name.clone_from(name);
-        (service.volumes, service.restarts) = (own.volumes, own.restarts);
-        service.refusal = own.refusal;
-        // Otherwise, clients would take them for the consequences of the pending request.
-        if !is_requested {
-            (service.emptied, service.loss) = (own.emptied, own.loss);
+        let has_trouble = matches!(state, ServiceState::KeepsEnding | ServiceState::Failed);
+        // Clients would take these for the consequences of a pending request.
+        let (emptied, loss) =
+            if is_requested { Default::default() } else { (own.emptied, own.loss) };
+        Service {
+            name: name.clone(),
+            state,
+            detail: problem.filter(|_| has_trouble).map(|one| one.message.clone()),
+            ports: Vec::new(),
+            volumes: own.volumes,
+            restarts: own.restarts,
+            emptied,
+            refusal: own.refusal,
+            loss,
         }
-        service
     };
     let mut all = Vec::from_iter(workspace.services.iter().map(show));
     all.sort_by(|a, b| a.name.cmp(&b.name));

@@ -337,20 +337,23 @@ fn details(image: ImageInspect) -> ImageDetails {
     if !environment.iter().any(|variable| variable.starts_with("PATH=")) {
         environment.push(DEFAULT_PATH.to_owned());
     }
-    let mut details = ImageDetails::default();
-    details.id = image.id.unwrap_or_default();
-    details.user = config.user.unwrap_or_default();
-    details.environment = environment;
-    // `ENTRYPOINT [""]` removes that of the base image.
-    details.entrypoint = config.entrypoint.filter(|words| *words != [""]).unwrap_or_default();
-    details.command = config.cmd.unwrap_or_default();
-    details.directory = config.working_dir.unwrap_or_default();
-    details.metadata = labels.remove("devcontainer.metadata");
-    details.description = labels.remove(DESCRIPTION);
-    details.volumes = config.volumes.unwrap_or_default();
-    let mut exposed = config.exposed_ports.iter().flatten();
-    details.has_dns_port = exposed.any(|port| port.split('/').next() == Some("53"));
-    details.ports = tcp_ports(config.exposed_ports);
-    details.has_triggers = config.on_build.is_some_and(|triggers| !triggers.is_empty());
-    details
+    ImageDetails {
+        id: image.id.unwrap_or_default(),
+        user: config.user.unwrap_or_default(),
+        environment,
+        // `ENTRYPOINT [""]` removes that of the base image.
+        entrypoint: config.entrypoint.filter(|words| *words != [""]).unwrap_or_default(),
+        command: config.cmd.unwrap_or_default(),
+        directory: config.working_dir.unwrap_or_default(),
+        metadata: labels.remove("devcontainer.metadata"),
+        description: labels.remove(DESCRIPTION),
+        volumes: config.volumes.unwrap_or_default(),
+        has_dns_port: config
+            .exposed_ports
+            .iter()
+            .flatten()
+            .any(|port| port.split('/').next() == Some("53")),
+        ports: tcp_ports(config.exposed_ports),
+        has_triggers: config.on_build.is_some_and(|triggers| !triggers.is_empty()),
+    }
 }

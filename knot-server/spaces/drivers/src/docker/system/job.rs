@@ -188,10 +188,11 @@ impl Docker {
     /// Measures the room for a second copy of the changes.
     pub(super) async fn measure(&self, client: &Client, from: Source<'_>) -> EngineResult<Room> {
         let report = self.run_job(client, Job::Measure, from, Setting::default()).await?;
-        let mut room = Room::default();
-        // A new container has the agent too.
-        room.needed = report.needed.saturating_add(self.agent_for(client).len() as u64);
-        room.free = report.free;
+        let room = Room {
+            // A new container has the agent too.
+            needed: report.needed.saturating_add(self.agent_for(client).len() as u64),
+            free: report.free,
+        };
         Ok(room)
     }
 }
