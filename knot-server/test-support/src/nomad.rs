@@ -247,7 +247,6 @@ pub fn csi(key: &str) -> BTreeMap<String, NomadCsi> {
         secrets: map([("userID", "knot"), ("userKey", key)]),
         fs_type: Some("ext4".to_owned()),
         mount_flags: vec!["noatime".to_owned()],
-        ..NomadCsi::default()
     };
     BTreeMap::from([("disks".to_owned(), csi)])
 }
