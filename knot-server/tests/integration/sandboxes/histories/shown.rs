@@ -88,7 +88,9 @@ async fn a_space_cannot_change_the_diff_of_its_branch() {
     }
     assert!(fetch(request("/review")).await.text.contains(">Merged<"));
     scene.step("push", 613).await;
-    assert!(!scene.judge().await.branches[0].is_merged);
+    let branch = scene.review().await.branches.remove(0);
+    // That push has the draft with the secret.
+    assert!(!branch.is_merged && branch.changes.files[0].is_altered, "{branch:?}");
 
     let journals = scene.home.lock().journals.clone();
     let _publishing = AbortOnDropHandle::new(tokio::spawn(journals.publish_extracts()));
