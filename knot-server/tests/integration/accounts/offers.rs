@@ -58,7 +58,7 @@ async fn share_against_accept() {
         let shown = bert.get(space).await.ok();
         assert_eq!((&shown["owner"], &shown["shares"]), (&json!("bert"), &json!([])));
         let ports = bert.get(&format!("{space}/ports")).await.ok()["ports"].clone();
-        assert_eq!((&ports[0]["number"], &ports[0]["access"]), (&json!(80), &json!("owner")));
+        assert_eq!(ports, json!([]), "the list has each port that is shared");
     }
 }
 
