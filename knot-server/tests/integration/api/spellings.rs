@@ -6,6 +6,7 @@ use knot_core::id::Id;
 use knot_server_rules::accounts::users;
 use reqwest::Method;
 use serde_json::json;
+use uuid::Uuid;
 
 use super::{
     command::knot,
@@ -64,10 +65,10 @@ async fn an_ordinary_template_equals_the_clean_one() {
         ("command: |\n  echo a\n  echo b", "command: [sh, -c, \"echo a\\necho b\"]"),
         ("description: “a\u{a0}b”\n---\n", "description: \"\\u201ca\\u00a0b\\u201d\""),
     ] {
-        // The next file would leave out the limits of the last one.
-        root.delete("/templates/t").await;
-        root.apply(&format!("{START}{clean}\n")).await.ok();
-        let file = format!("---\n---\n{}{written}\n", START.replace("docker", "Docker"));
+        // A file must not leave out the limits of the one before, so each has a template of its own.
+        let start = START.replace("name: t", &format!("name: t{}", Uuid::now_v7().simple()));
+        root.apply(&format!("{start}{clean}\n")).await.ok();
+        let file = format!("---\n---\n{}{written}\n", start.replace("docker", "Docker"));
         let request = root.request(Method::PUT, "/templates").body(utf16(&file));
         let applied = fetch(request.header("content-type", "application/yaml")).await;
         if applied.json()["outcome"] != "unchanged" {
