@@ -94,7 +94,7 @@ enum Command {
         #[command(flatten)]
         server: set_up::NewServer,
     },
-    /// Create a token that admits one more server within 24 hours, and show its join line
+    /// Create a token that admits one server for a day, and show its line
     Token {
         /// Host name or IP address of the new machine; print only the line for it
         #[arg(long, value_name = "HOST")]
