@@ -185,7 +185,7 @@ async fn names_that_differ_only_in_case_are_one_name() {
     assert_eq!(root.get("/users/aNNa").await.ok()["name"], "anna");
 
     // An earlier release has created a second account. Both keep working.
-    let id = Id::from_uuid(uuid::Uuid::now_v7());
+    let id = Id::from_uuid(Uuid::now_v7());
     users::create(&server.replica, id, "ANNA", [].into(), server.author()).await.unwrap();
     let hash = server.app.passwords.hash("another password").await.unwrap();
     users::reset(&server.replica, id, users::Reset::with_password(hash), server.author())
