@@ -371,7 +371,8 @@ fn a_command_may_be_a_string() {
 #[test]
 fn a_long_section_may_be_commented_out() {
     let comments = "  # A: b\n".repeat(500);
-    let template = read(&format!("name: a\nplatform: local\nenvironment:\n{comments}agent_links: 3\n"));
+    let template =
+        read(&format!("name: a\nplatform: local\nenvironment:\n{comments}agent_links: 3\n"));
     assert_eq!((template.environment.len(), template.agent_links), (0, Some(3)));
 }
 
