@@ -33,7 +33,7 @@ use knot_test_support::{cluster::TestCluster, wait::eventually};
 
 use self::viewer::{Servers, Viewer, type_numbers};
 
-const TEMPLATE: &str = "name: shell\nplatform: local\n";
+const TEMPLATE: &str = "name: shell\ngroups: all\nplatform: local\n";
 /// Default number of rounds, which take about 40 s.
 const DEFAULT_ROUNDS: usize = 30;
 

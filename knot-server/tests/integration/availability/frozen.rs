@@ -28,7 +28,7 @@ fn cluster_with_space(count: usize) -> TestCluster {
         TestCluster::start_custom(count, |_, server| server.set("KNOT_LOCAL_ISOLATION", "none"));
     let script = "until [ -e go ]; do sleep 0.1; done; echo second";
     let command = format!("command: [sh, -c, 'cd; echo first; {script}; exec sleep 1000']");
-    cluster.apply(count - 1, &format!("name: shell\nplatform: local\n{command}\n"));
+    cluster.apply(count - 1, &format!("name: shell\ngroups: all\nplatform: local\n{command}\n"));
     let space = cluster.create_running_space("dev", count - 1);
     cluster.wait_for(0, &space, "observed", "running");
     cluster

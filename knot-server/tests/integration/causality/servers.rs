@@ -14,7 +14,7 @@ use crate::api::fixture::Client;
 
 /// Creates the stopped space `web` on the first server, and waits until all servers know it.
 pub(crate) fn create_web(cluster: &TestCluster) {
-    cluster.apply(0, "name: shell\nplatform: local\n");
+    cluster.apply(0, "name: shell\ngroups: all\nplatform: local\n");
     cluster.post(0, "/spaces", json!({"name": "web", "template": "shell", "server": "alpha"})).ok();
     (0..cluster.servers.len()).for_each(|n| cluster.wait_for_space(n, "web"));
 }
@@ -23,7 +23,7 @@ pub(crate) fn create_web(cluster: &TestCluster) {
 #[ignore = "slow, in each run"]
 fn a_user_starts_a_space_on_one_side_and_stops_it_on_the_other() {
     let cluster = TestCluster::start();
-    cluster.apply(0, "name: shell\nplatform: local\n");
+    cluster.apply(0, "name: shell\ngroups: all\nplatform: local\n");
     // The requests for each space, with the servers that get them.
     let requests: [&[(usize, &str)]; 5] = [
         &[(0, "start"), (1, "stop")],

@@ -40,7 +40,7 @@ fn a_space_is_listed_used_and_updated_through_any_server() {
         (Some(7), &b"out\n"[..], &b"err\n"[..])
     );
 
-    cluster.apply(2, "name: shell\nplatform: local\nenvironment:\n  COLOUR: blue\n");
+    cluster.apply(2, "name: shell\ngroups: all\nplatform: local\nenvironment:\n  COLOUR: blue\n");
     for n in 1..=3 {
         eventually("every server to show that an update is available", || {
             (space_field(&cluster, n, "dev", "update_available") == true).then_some(())

@@ -216,7 +216,7 @@ fn restart_through_other() {
     cluster.wait_for(1, &id, "observed", "running");
     let before = cluster.space(1, &id)["config_hash"].clone();
     cluster.set_blocked(0, 2, true);
-    cluster.apply(0, "name: shell\nplatform: local\nenvironment:\n  COLOUR: blue\n");
+    cluster.apply(0, "name: shell\ngroups: all\nplatform: local\nenvironment:\n  COLOUR: blue\n");
     eventually("the other server to receive the edit", || {
         (cluster.space(1, &id)["update_available"] == true).then_some(())
     });

@@ -53,7 +53,7 @@ impl Hosts {
     /// Starts the space `dev` on the last server, and returns its id once all servers know that.
     pub(super) fn space(&self) -> String {
         let home = self.cluster.servers.len() - 1;
-        self.cluster.apply(home, "name: shell\nplatform: local\n");
+        self.cluster.apply(home, "name: shell\ngroups: all\nplatform: local\n");
         let id = self.cluster.create_running_space("dev", home);
         (0..home).for_each(|n| drop(self.cluster.wait_for(n, &id, "observed", "running")));
         id

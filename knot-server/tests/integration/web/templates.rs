@@ -184,7 +184,8 @@ async fn conflicts_and_the_clashes_of_a_space_offer_their_values() {
 #[ignore = "slow"]
 fn a_failure_stops_the_update_and_the_change_can_be_undone() {
     let cluster = TestCluster::start_custom(1, |_, _| {});
-    let file = |script| format!("name: shell\nplatform: local\nstartup_script: {script}\n");
+    let file =
+        |script| format!("name: shell\ngroups: all\nplatform: local\nstartup_script: {script}\n");
     let [first, second] = ["a", "b"].map(|name| cluster.create_running_space(name, 0));
     cluster.apply(0, &file("exit 0"));
     let Some(browser) = &mut visit(&cluster, 0, "anna", "/templates/shell/file") else { return };

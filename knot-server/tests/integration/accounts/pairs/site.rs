@@ -44,7 +44,7 @@ impl Site {
             server.set("KNOT_PORTS_DOMAIN", DOMAIN);
         });
         let provider = Provider::start_for([url])?;
-        cluster.apply(0, "name: shell\nplatform: local\nports: {app: 1/http}\n");
+        cluster.apply(0, "name: shell\ngroups: all\nplatform: local\nports: {app: 1/http}\n");
         let space = format!("/spaces/{}", cluster.create_running_space("dev", 0));
         let visitor = Client { token: None, http: http(), ..Client::admin(&cluster, 0) };
         let admin = visitor.clone();

@@ -43,7 +43,7 @@ fn wait_until_web_runs_once(cluster: &TestCluster, id: &str) {
 fn old_disk_returns() {
     let mut cluster = TestCluster::backed_up(2);
     // On a busy machine, a backup of changes would save the newer file.
-    cluster.apply(0, "name: shell\nplatform: local\nbackup: {interval: 1d}\n");
+    cluster.apply(0, "name: shell\ngroups: all\nplatform: local\nbackup: {interval: 1d}\n");
     let id = cluster.saved_space(0);
     cluster.in_web(0, "echo newer > notes.txt");
     let refused = spare(&cluster, 0).restore(&cluster.kit(), &[]).unwrap_err();
@@ -82,7 +82,10 @@ fn old_directory_started() {
     let image = EmptyImage::make();
     let mut cluster = TestCluster::start_custom(2, |_, server| server.settings.clear());
     cluster.begin_backups();
-    cluster.apply(0, &format!("name: shell\nplatform: docker\nimage: {}\n", image.name()));
+    cluster.apply(
+        0,
+        &format!("name: shell\ngroups: all\nplatform: docker\nimage: {}\n", image.name()),
+    );
     let id = cluster.create_running_space("web", 0);
     cluster.wait_for_cut(0);
     replace_machine(&mut cluster, 0, &[]);

@@ -163,7 +163,7 @@ fn all_servers_are_restored() {
 #[ignore = "slow"]
 fn a_mistake_is_undone() {
     let mut disaster = Disaster::prepare(3);
-    disaster.cluster.apply(0, "name: shell\nplatform: local\ndescription: mistaken\n");
+    disaster.cluster.apply(0, "name: shell\ngroups: all\nplatform: local\ndescription: mistaken\n");
     disaster.run(0, "knot space delete web", "");
     disaster.follow("An operator made a mistake");
     disaster.assert_nothing_lost();

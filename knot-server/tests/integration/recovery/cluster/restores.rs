@@ -177,7 +177,10 @@ fn keys_changed() {
     server.succeed(&["backup", "now"]);
     let secret = json!({"value": "sesame", "secret": true});
     cluster.try_request(0, Method::PUT, "/variables/word", Some(secret)).unwrap().ok();
-    cluster.apply(0, "name: shell\nplatform: local\nenvironment: {WORD: '${{ .var.word }}'}\n");
+    cluster.apply(
+        0,
+        "name: shell\ngroups: all\nplatform: local\nenvironment: {WORD: '${{ .var.word }}'}\n",
+    );
     cluster.write(0, "afternoon");
     cluster.wait_for_cut(0);
     assert!(server.try_command(&["backup", "check-key", "--kit", &old]).is_err());
