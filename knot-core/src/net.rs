@@ -14,6 +14,7 @@ mod handshake;
 mod helpers;
 pub mod identity;
 pub mod join;
+mod join_gate;
 mod key_registry;
 pub mod known_peers;
 mod link;

@@ -8,7 +8,6 @@
 
 mod admit;
 mod applicant;
-mod gate;
 mod resumable;
 mod reusable;
 
@@ -18,13 +17,13 @@ pub(crate) use super::reusable_token::ReusableToken;
 pub(super) use admit::{Right, admit};
 use applicant::Applicant;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-pub use gate::Gate;
 pub use resumable::join_into;
 pub(crate) use resumable::{PENDING, join_replacing};
 pub(crate) use reusable::{Replaces, invite_reusable};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use super::join_gate::Gate;
 use super::{
     error,
     identity::{self, Identity, Secret},

@@ -18,7 +18,7 @@ use super::{
     app_streams::{AppStream, AppStreams},
     enrol::Enrolling,
     identity::Identity,
-    join::Gate,
+    join_gate::Gate,
     key_registry::KeyRegistry,
     links::PeerLinks,
     observers::Observers,

@@ -20,8 +20,9 @@ use knot_server_monitoring::{
 use knot_server_operations::{
     config::{Config, DEFAULT_DATA_DIR, join_line::Newcomer},
     control::{self, AdminAccess, Reply, Request, Status, actions},
-    data, systemd,
-    unix_user::{UnixUser, or_server, record_on_stopped},
+    data::{self, record_on_stopped},
+    systemd,
+    unix_user::{UnixUser, or_server},
 };
 use knot_server_rules::{accounts, cluster::invitations};
 use knot_server_ssh::{self as ssh, host_key};

@@ -3,17 +3,14 @@
 use knot_api::{review::Review, routes};
 use serde_json::{Value, json};
 
-use super::call::{Answer, Call, repeat};
+use super::{
+    call::{Answer, Call, repeat},
+    session::Reading,
+};
 use crate::{failure::Failure, spaces::review};
 
 /// Maximum size of one part, in bytes.
 const MAX_PART: usize = 32 << 10;
-
-/// The last review that was read. Its later parts come from here, so that a push in between cannot shift them.
-pub(super) struct Reading {
-    space: String,
-    text: String,
-}
 
 pub(super) async fn read(call: &Call<'_>) -> Answer {
     let offset = call.arguments.number("offset").unwrap_or_default();

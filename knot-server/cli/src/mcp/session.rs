@@ -5,12 +5,18 @@ use std::{cell::RefCell, collections::HashMap};
 use knot_api::{Confinement, routes};
 use tokio::sync::{Mutex, OnceCell};
 
-use super::{jobs::Jobs, review::Reading};
+use super::jobs::Jobs;
 use crate::{
     client::Client,
     failure::{Exit, Failure},
     lasting::Lasting,
 };
+
+/// The last review that was read. Its later parts come from here, so that a push in between cannot shift them.
+pub(super) struct Reading {
+    pub(super) space: String,
+    pub(super) text: String,
+}
 
 /// One run of `knot mcp`.
 pub(super) struct Session {

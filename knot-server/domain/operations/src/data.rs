@@ -16,6 +16,7 @@ mod notes;
 pub mod rebuild;
 pub mod removal_marker;
 pub mod reserve;
+mod stopped_log;
 
 use std::{
     io,
@@ -31,7 +32,6 @@ use knot_server_rules::undo::{RewindOptions, rewind};
 use crate::{
     config::Config,
     control::{self, DataReply, DataRequest, Reply, Request},
-    unix_user::record_on_stopped,
 };
 
 pub use database::{Database, claim, create, is_back, open, open_mirror, open_or_salvage};
@@ -41,6 +41,7 @@ pub use migrate::migrate;
 pub use modes::protect;
 pub use monitored::StoreState;
 pub use rebuild::request_rebuild;
+pub use stopped_log::record_on_stopped;
 
 /// Name of a file that exists while a server that has joined may lack any document.
 pub const CATCHING_UP: &str = "catching-up";

@@ -2,14 +2,11 @@
 //!
 //! The kernel says who it is. Nothing that the command sends, and no variable such as `SUDO_USER`, counts.
 
-use std::{error::Error, fs, io, time::Duration};
+use std::{fs, io, time::Duration};
 
 use knot_api::{ActivityEntry, ActivityObject};
-use knot_core::net::identity::Identity;
-use knot_server_monitoring::activity::{self, Log, notes::object};
+use knot_server_monitoring::activity::notes::object;
 use tokio::{net::UnixStream, process::Command, time::timeout};
-
-use crate::{config::Config, data};
 
 /// How long the name service may take for the name of an account.
 const NAME_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +31,7 @@ impl UnixUser {
         Ok(Self { effective: peer.uid(), login })
     }
 
-    fn of_this_process() -> Self {
+    pub(crate) fn of_this_process() -> Self {
         Self { effective: rustix::process::geteuid().as_raw(), login: login_of("self") }
     }
 
@@ -51,22 +48,6 @@ impl UnixUser {
             objects,
             ..ActivityEntry::default()
         }
-    }
-}
-
-/// Records what this process has done to a server that is not running. Peers fetch the entry once it runs.
-pub async fn record_on_stopped(config: &Config, action: &str, objects: Vec<ActivityObject>) {
-    let recorded = async {
-        data::protect(&config.data)?;
-        let _lock = data::Lock::take(&config.data)?;
-        let server = Identity::load(&config.data)?.server;
-        let log = Log::open(&config.data.join(activity::DATABASE), server, &config.name)?;
-        let objects = or_server(objects, object("server", server.to_string(), &config.name));
-        log.record(UnixUser::of_this_process().entry(action, objects).await).await;
-        Ok::<_, Box<dyn Error + Send + Sync>>(())
-    };
-    if let Err(error) = recorded.await {
-        tracing::warn!(%error, action, "the command is done, but has no entry in the activity log");
     }
 }
 

@@ -12,8 +12,8 @@ use knot_server_monitoring::health::keepers::leaving::{Loss, Losses};
 use knot_server_operations::{
     config::{Config, DEFAULT_DATA_DIR},
     control::{self, Change, Changes, DataReply, DataRequest, Reply, Request, Reverted, keepers},
-    data, systemd,
-    unix_user::record_on_stopped,
+    data::{self, record_on_stopped},
+    systemd,
 };
 
 const NOT_REVERTED: &str = "Removed access stays removed, and a space keeps its home and owner";

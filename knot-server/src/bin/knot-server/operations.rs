@@ -9,8 +9,7 @@ use knot_server_monitoring::health::{Contact, Fault, Finding, Overview, ServerOv
 use knot_server_operations::{
     config::{Config, QUIC_PORT, StoreLocation},
     control::{self, Connected, Reply, Request},
-    data,
-    unix_user::record_on_stopped,
+    data::{self, record_on_stopped},
 };
 use tokio::time::{Instant, sleep, timeout};
 

@@ -15,8 +15,8 @@ use knot_server_monitoring::{backups::drill_result, health::span};
 use knot_server_operations::{
     config::{Config, Flags, NewConfig},
     control::BackupRequest,
+    data::record_on_stopped,
     recovery::{self, Consent, Error, Operator, Options, Restored},
-    unix_user::record_on_stopped,
 };
 use knot_server_rules::undo::Rewound;
 
