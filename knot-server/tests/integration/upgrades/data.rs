@@ -196,6 +196,8 @@ fn open(commit: &str) {
     );
 
     site.check_space(2, "work");
+    // It is shared, so it needs a consent for its secret parameter.
+    site.knot(0, "space consent idle");
     site.knot(0, "space start idle");
     site.check_space(0, "idle");
     if has_repositories(commit) {
