@@ -22,7 +22,7 @@ use super::{
 };
 
 /// The first words of the commands that no page can replace for a plain user.
-const NEEDS_COMMAND: [&str; 20] = [
+const NEEDS_COMMAND: [&str; 21] = [
     // They work on the user's computer.
     "cp",
     "login",
@@ -40,6 +40,7 @@ const NEEDS_COMMAND: [&str; 20] = [
     "host-policy",
     "keepers",
     "provider",
+    "server revoke",
     "space recover --node",
     "template allow",
     "template apply",
