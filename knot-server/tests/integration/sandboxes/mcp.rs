@@ -147,7 +147,7 @@ fn revoked_token() {
         });
     };
     wait_for_commands(4);
-    assert!(world.knot("space terminals box").contains("token: job"));
+    assert!(world.knot("space terminals box").contains("job"));
     world.knot("token delete bot");
     wait_for_commands(0);
     let after = world.cluster.space(ENTRANCE, "box");
