@@ -191,7 +191,7 @@ impl<'a> Storage<'a> {
                 }
             }
         }
-        // The record may be behind, and a helper would create a missing volume anew, without files.
+        // The record may be behind, and a helper would create a missing volume again, without files.
         let listed = self.driver.list_volumes().await?;
         let exists = |id| listed.as_ref().is_none_or(|all| all.iter().any(|found| found.id == id));
         for (tree, volume) in self.volumes() {
