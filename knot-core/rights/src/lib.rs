@@ -57,19 +57,14 @@ pub fn is_offer_open(replica: &Replica, space: &Space, recipient: Id<User>) -> b
 
 /// Returns whether a space is shared with a user now.
 pub fn is_share_open(replica: &Replica, space: &Space, guest: Id<User>) -> bool {
-    space.is_shared_with(guest) && is_upheld(replica, space, Grant::Share(guest))
+    space.is_shared_with(guest)
+        && !is_reset_since_share(replica, space, guest)
+        && is_upheld(replica, space, Grant::Share(guest))
 }
 
-/// Returns whether a user is known to have no right as a guest of a space. What the user has started there as a guest
-/// must then end.
-pub fn is_former_guest(replica: &Replica, space: &Space, user: Id<User>) -> bool {
-    let is_barred = match replica.get(user) {
-        Some(user) => {
-            !user.disabled.is_empty() || !rights(replica, &user).0.contains(Permission::OwnSpaces)
-        }
-        None => replica.tombstone(user).is_some(),
-    };
-    user != space.owner() && (is_barred || !is_share_open(replica, space, user))
+/// Returns whether a reset of the guest's account has ended a share, before any server has written that.
+pub fn is_reset_since_share(replica: &Replica, space: &Space, guest: Id<User>) -> bool {
+    replica.get(guest).is_some_and(|user| space.share_predates(guest, user.takeover_count()))
 }
 
 /// Returns whether a user may use a template now, and with it the template's secrets.

@@ -333,7 +333,7 @@ crate::entity! {
         rebuild: Field<Generation> [LargestWins],
         /// The owner's consent that the space may use the owner's secrets. See [`Space::valid_consent`].
         consent: Field<Option<Consent>> [RemovalWins],
-        /// The number of each owner's [takeovers](struct@User) when that ownership began.
+        /// The number of each user's [takeovers](struct@User) when that user became the owner or a guest.
         takeovers_seen: Map<Id<User>, u64> [LargestWins],
         /// The generation after which users have allowed one start to replace missing volumes by empty ones.
         empty_after: Field<Generation> [LargestWins],

@@ -107,6 +107,19 @@ impl Space {
         edit.put(Self::granted_by, &made, takeovers);
     }
 
+    /// Ends a share. The guest may have left a program behind, so the owner's consent ends too.
+    pub fn end_share(edit: &mut Edit<'_, Self>, guest: Id<User>) {
+        // A consent that the share has ended must not return.
+        if edit.consent.is_some() && (edit.is_shared_with(guest) || edit.valid_consent().is_none())
+        {
+            edit.set(Self::consent, None);
+        }
+        if edit.shares.contains_key(&guest) {
+            edit.set(Self::had_guests, true);
+        }
+        edit.remove_entry(Self::shares, &guest);
+    }
+
     /// Returns the makers of a grant, each with the number of their takeovers at that time.
     pub fn makers(&self, grant: Grant) -> impl Iterator<Item = (Id<User>, u64)> {
         let first = MadeGrant { grant, maker: Id::from_uuid(Uuid::nil()) };

@@ -4,7 +4,7 @@
 //! grants names an ownership, and so does the consent to secrets. A new ownership ends them all.
 
 use super::{Ownership, Space};
-use crate::schema::Edit;
+use crate::{id::Id, model::User, schema::Edit};
 
 impl Space {
     /// Returns whether the ownership began before the last of the owner's `takeovers`.
@@ -15,6 +15,12 @@ impl Space {
     /// Returns how many takeovers the owner had had when the ownership began.
     pub fn takeovers_of_owner(&self) -> u64 {
         self.takeovers_seen.get(&self.owner()).copied().unwrap_or(0)
+    }
+
+    /// Returns whether a share began before the last of its guest's `takeovers`, so that a thief may have used it.
+    pub fn share_predates(&self, guest: Id<User>, takeovers: u64) -> bool {
+        self.is_shared_with(guest)
+            && self.takeovers_seen.get(&guest).is_some_and(|seen| *seen < takeovers)
     }
 
     /// Begins an ownership, whose owner has had this number of takeovers.

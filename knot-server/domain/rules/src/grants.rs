@@ -28,17 +28,19 @@ impl Maker {
     }
 }
 
-/// Lets a batch remove what only one user has granted for the spaces of others.
-pub(crate) fn end_those_of(replica: &Replica, maker: Id<User>, batch: &mut Batch) {
-    let only_of_maker = move |space: &Space| {
+/// Lets a batch remove what a thief of an account may have used in the spaces of others: the shares with that user, and
+/// what only that user has granted.
+pub(crate) fn end_those_of(replica: &Replica, user: Id<User>, batch: &mut Batch) {
+    let of_user = move |space: &Space| {
+        let is_only_maker = |grant| space.makers(grant).map(|(maker, _)| maker).eq([user]);
         let mut grants = space.grants();
-        grants.retain(|grant| space.makers(*grant).map(|(user, _)| user).eq([maker]));
+        grants.retain(|grant| *grant == Grant::Share(user) || is_only_maker(*grant));
         grants
     };
     for space in replica.list::<Space>() {
-        if space.owner() != maker && !only_of_maker(&space).is_empty() {
+        if space.owner() != user && !of_user(&space).is_empty() {
             batch.edit(space.id(), move |edit| {
-                only_of_maker(edit).into_iter().for_each(|grant| end(edit, grant));
+                of_user(edit).into_iter().for_each(|grant| end(edit, grant));
                 Ok(())
             });
         }
@@ -48,18 +50,7 @@ pub(crate) fn end_those_of(replica: &Replica, maker: Id<User>, batch: &mut Batch
 /// Removes a grant.
 pub(crate) fn end(edit: &mut Edit<'_, Space>, grant: Grant) {
     match grant {
-        Grant::Share(guest) => {
-            // The guest may have left a program behind. So the consent ends too, and one that a share has ended must not return.
-            if edit.consent.is_some()
-                && (edit.is_shared_with(guest) || edit.valid_consent().is_none())
-            {
-                edit.set(Space::consent, None);
-            }
-            if edit.shares.contains_key(&guest) {
-                edit.set(Space::had_guests, true);
-            }
-            edit.remove_entry(Space::shares, &guest);
-        }
+        Grant::Share(guest) => Space::end_share(edit, guest),
         Grant::Offer(recipient) => edit.remove_entry(Space::offers, &recipient),
         Grant::PortGuest(guest) => edit.remove_entry(Space::port_guests, &guest),
         Grant::SignedIn(port) | Grant::Public(port) => {

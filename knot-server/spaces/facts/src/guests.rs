@@ -13,7 +13,7 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 use knot_records::SpaceStatus;
-use knot_rights::{is_former_guest, may_use_template};
+use knot_rights::{is_share_open, may_use_template, rights, roles::Permission};
 use knot_templates::render;
 
 use crate::{reserved, secrets::Holder};
@@ -72,6 +72,28 @@ impl Departure {
             Self::Guest => "a guest has lost access",
         }
     }
+}
+
+/// Returns whether a user is known to have no right as a guest of a space. What the user has started there as a guest
+/// must then end.
+pub fn is_former_guest(replica: &Replica, space: &Space, guest: Id<User>) -> bool {
+    let is_barred = || match replica.get(guest) {
+        Some(user) => {
+            !user.disabled.is_empty()
+                || !rights(replica, &user).0.contains(Permission::OwnSpaces)
+                || reserved_against(replica, space, guest).is_some()
+        }
+        None => replica.tombstone(guest).is_some(),
+    };
+    guest != space.owner() && (!is_share_open(replica, space, guest) || is_barred())
+}
+
+/// Returns whether the consent of a space names a former guest, who may have left a program behind. Such a consent does
+/// not count, also before any server has removed it.
+pub fn has_lapsed_consent(replica: &Replica, space: &Space) -> bool {
+    space.valid_consent().is_some_and(|consent| {
+        consent.shared_with.iter().any(|guest| is_former_guest(replica, space, *guest))
+    })
 }
 
 /// Returns the users whose shares are in force.

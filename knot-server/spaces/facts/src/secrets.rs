@@ -24,7 +24,7 @@ use knot_rights::principal::token_of;
 pub(crate) use self::scope::ever_given;
 pub use self::{
     hosts::SshHost,
-    repairs::remove_ended_consents,
+    repairs::{end_grants, remove_ended_consents},
     requests::{answer, answer_for, hosts_to_prove},
     scope::{
         Holder, Reach, admit_to_gate, awaits_trust, in_scope, is_unknown_to, is_void, specificity,

@@ -12,7 +12,7 @@ use futures_util::FutureExt as _;
 use knot_backups::volumes::{Repositories, lineage};
 use knot_core::{
     id::Id,
-    model::{Group, ObservedState, Role, Server, Space, Template, User, Volume},
+    model::{Group, ObservedState, Role, Secret, Server, Space, Template, User, Variable, Volume},
     net::Net,
     replica::{Changed, Doc, Replica},
     schema::Entity as _,
@@ -157,7 +157,13 @@ async fn supervise_helpers(context: Arc<Context>) {
 async fn manage(context: Arc<Context>) {
     let changes = context.replica.watch_where(|changed| match changed.subject().kind {
         Space::KIND | SpaceBackups::KIND | Server::KIND => true,
-        Template::KIND | User::KIND | Group::KIND | Role::KIND | Volume::KIND => {
+        Template::KIND
+        | User::KIND
+        | Group::KIND
+        | Role::KIND
+        | Secret::KIND
+        | Variable::KIND
+        | Volume::KIND => {
             matches!(changed, Changed::Document(_))
         }
         _ => false,
@@ -200,7 +206,9 @@ async fn manage(context: Arc<Context>) {
                         wake_all(&workers, &affected::by_owner(&context.replica, Id::from_uuid(subject.uuid)));
                         wake_all(&workers, &affected::with_guests(&context.replica));
                     }
-                    Group::KIND | Role::KIND => wake_all(&workers, &affected::with_guests(&context.replica)),
+                    Group::KIND | Role::KIND | Secret::KIND | Variable::KIND => {
+                        wake_all(&workers, &affected::with_guests(&context.replica));
+                    }
                     // The notice about an unused volume ends when its owner deletes the volume.
                     Volume::KIND => {
                         let volume = context.replica.get(Id::<Volume>::from_uuid(subject.uuid));

@@ -55,6 +55,9 @@ impl Generator {
             Some(_) => 99,
             None => self.rng.random_range(0..100),
         };
+        let space = self.space;
+        let has_trusted_guest =
+            |user| !model.shares(space, user).is_empty() && model.has_consent(space);
         let (mut who, subject, verb) = match roll {
             0..4 => {
                 let creators = [Who::Anna, Who::Anna, Who::Anna, Who::Bert, Who::Carl, Who::Token];
@@ -63,6 +66,9 @@ impl Generator {
             4..12 => {
                 let other = if model.has_template(Who::Carl) { Groups::Team } else { Groups::All };
                 (Who::Admin, Subject::Template, Verb::Apply(self.pick(&[other, Groups::Unsaid])?))
+            }
+            12..22 if model.is_active(user) && has_trusted_guest(user) => {
+                (Who::Admin, Subject::User(user), Verb::Disable)
             }
             12..15 if model.is_active(user) => (Who::Admin, Subject::User(user), Verb::Disable),
             12..28 if !model.is_active(user) => (Who::Admin, Subject::User(user), Verb::Enable),
@@ -149,6 +155,9 @@ impl Generator {
         };
         if matches!(verb, Verb::Share(_) | Verb::Consent | Verb::Give(_)) && self.rng.random() {
             self.plan = Some(Verb::Restart);
+        }
+        if matches!(verb, Verb::Share(_)) && self.rng.random_ratio(1, 4) {
+            self.plan = Some(Verb::Consent);
         }
         if matches!(verb, Verb::Restore(_)) && !runs {
             self.plan = self.pick(&[Verb::Share(user), Verb::Give(user), Verb::Delete]);

@@ -77,12 +77,46 @@ impl Model<'_> {
     }
 
     pub(super) fn has_consent(&self, space: usize) -> bool {
-        let ends = |end| {
-            matches!(end, Withdraw | Share(_) | Give(_) | Delete)
-                || (self.is_must() && matches!(end, Unshare(_)))
+        let ends = |end: &Event, consent: &Event| match end.deed.verb {
+            Share(guest) => self.is_must() || !self.names(space, guest, consent),
+            Unshare(_) => self.is_must(),
+            end => matches!(end, Withdraw | Give(_) | Delete),
         };
-        let consents = self.grants(Space(space), |by| matches!(by, Create | Consent), ends);
-        !consents.is_empty() && !self.things.spaces[space].is_confined
+        let consents =
+            self.known.grants(self.mood, Space(space), |by| matches!(by, Create | Consent), ends);
+        let holds = |consent: &Event| {
+            !Who::USERS.into_iter().any(|guest| self.ends_consent(space, guest, consent))
+        };
+        consents.iter().any(holds) && !self.things.spaces[space].is_confined
+    }
+
+    fn names(&self, space: usize, guest: Who, consent: &Event) -> bool {
+        self.shares(space, guest).iter().any(|share| share.precedes(consent))
+    }
+
+    /// A guest who has lost his right may have left a program behind. So the consent that has named him ends for good.
+    fn ends_consent(&self, space: usize, guest: Who, consent: &Event) -> bool {
+        let was_guest = match self.mood {
+            Mood::May => self.names(space, guest, consent),
+            Mood::Must => self.known.has(Space(space), |verb| verb == Share(guest)),
+        };
+        let of_template = self.known.of(Subject::Template).filter(|_| !Who::TEAM.contains(&guest));
+        let mut deeds = self.known.of(Subject::User(guest)).chain(of_template);
+        let ends = |event: &Event| match self.mood {
+            Mood::May => {
+                let bars = matches!(event.deed.verb, Disable | Apply(Groups::Team));
+                bars && consent.precedes(event)
+            }
+            // A server can learn of the consent before it learns that the guest is back.
+            Mood::Must => !event.precedes(consent) || event.shares_partition(consent),
+        };
+        was_guest && (deeds.any(ends) || !self.is_active(guest) || !self.has_template(guest))
+    }
+
+    /// Returns whether a space is still shared with somebody who has lost his right.
+    pub(super) fn has_former_guest(&self, space: usize, guests: &Self) -> bool {
+        let is_barred = |guest| !self.is_active(guest) || !self.has_template(guest);
+        Who::USERS.into_iter().any(|one| is_barred(one) && !guests.shares(space, one).is_empty())
     }
 
     /// Returns whether a start gives a space its secret parameter, and the network of its owner's other spaces.
@@ -115,9 +149,10 @@ impl Model<'_> {
                 is_guest && run.is_trusted[Mood::May as usize] && !self.has_consent(space);
             has_more || run.owner != owner || run.life != self.known.life(Space(space))
         });
-        // The home also restarts a space whose guest is disabled.
+        // The home also restarts a space whose guest has lost his right.
         let is_behind = || {
-            let mut subjects = Who::USERS.map(Subject::User).into_iter().chain([Space(space)]);
+            let users = Who::USERS.map(Subject::User).into_iter();
+            let mut subjects = users.chain([Space(space), Subject::Template]);
             subjects.any(|subject| self.known.misses(subject, |_| true))
         };
         self.uses(who, space)

@@ -21,9 +21,11 @@ pub(super) struct Event {
 
 impl Event {
     fn is_concurrent(&self, other: &Self) -> bool {
-        self.partition.is_some()
-            && self.partition == other.partition
-            && self.deed.via != other.deed.via
+        self.shares_partition(other) && self.deed.via != other.deed.via
+    }
+
+    pub(super) fn shares_partition(&self, other: &Self) -> bool {
+        self.partition.is_some() && self.partition == other.partition
     }
 
     pub(super) fn precedes(&self, other: &Self) -> bool {

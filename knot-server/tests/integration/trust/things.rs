@@ -81,6 +81,7 @@ impl Things {
     /// Returns whether a deed may or must succeed.
     pub(super) fn allows(&self, Deed { who, via, subject, verb }: Deed, mood: Mood) -> bool {
         let (model, may) = (self.model(via, mood), mood == Mood::May);
+        let other = self.model(via, if may { Mood::Must } else { Mood::May });
         let Subject::Space(space) = subject else {
             let would_open = verb == Verb::Apply(Groups::Unsaid) && !model.has_template(Who::Carl);
             return who == Who::Admin && (may || !would_open);
@@ -110,7 +111,6 @@ impl Things {
             Verb::RestoreAs(backup) => creates && reads(backup),
             // Its guests would get the files of the backup.
             Verb::Restore(backup) => {
-                let other = self.model(via, if may { Mood::Must } else { Mood::May });
                 let is_due = |guest: Who| {
                     other.shares(space, guest).is_empty()
                         || model.reads(guest, &self.backups[backup])
@@ -121,7 +121,9 @@ impl Things {
                 let is_guest = !model.shares(space, guest).is_empty();
                 hands_out() && model.has_template(guest) && (is_guest || is_tidy())
             }
-            Verb::Consent => hands_out() && who != Who::Admin,
+            Verb::Consent => {
+                hands_out() && who != Who::Admin && !model.has_former_guest(space, &other)
+            }
             Verb::Give(to) => {
                 hands_out() && model.is_active(to) && is_tidy() && (may || is_stopped())
             }

@@ -7,7 +7,10 @@ use knot_core::{
     replica::Doc,
     schema::Edit,
 };
-use knot_facts::secrets::{Reach, awaits_trust, in_scope};
+use knot_facts::{
+    guests,
+    secrets::{Reach, awaits_trust, in_scope},
+};
 use knot_input::repository::{self, Url};
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
@@ -45,7 +48,7 @@ pub fn holds(space: &Space) -> bool {
     space.confined_to.is_none() && Reach::of_owner(space) == Reach::Always
 }
 
-/// Lets a space of the caller use the caller's secrets, with the shares that it has now.
+/// Lets a space of the caller use the caller's secrets, with the guests that it has now. The shares with deleted users end.
 pub async fn give(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
     let lookup = Lookup::new(app);
     let space = lookup.find(caller, key, Purpose::Writing)?;
@@ -63,7 +66,16 @@ pub async fn give(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, P
         return Err(Problem::new(Code::InvalidValue, detail));
     }
     names::check_certain("space", key)?;
-    let shared_with = space.shared_with().collect();
+    let shared_with = guests::present(&app.replica, &space);
+    let former = space.shared_with().filter(|guest| !shared_with.contains(guest));
+    if let Some(guest) = former.filter_map(|guest| app.replica.get(guest)).next() {
+        let (name, guest) = (lookup.space_name(&space), &guest.name);
+        let detail = format!(
+            "{name} is still shared with {guest}, who has lost access and may have left a program behind: \
+             if you trust its files, run `knot space unshare {name} {guest}` first"
+        );
+        return Err(Problem::new(Code::InvalidValue, detail));
+    }
     let consent = Consent { clone_only: false, ownership: space.ownership, shared_with };
     write(app, caller, &space, Some(consent)).await
 }
@@ -82,7 +94,10 @@ async fn write(
 ) -> Result<Doc<Space>, Problem> {
     let (id, given) = (space.id(), consent.is_some());
     let trusted = space.repository.as_ref().filter(|_| given).map(|one| one.url.clone());
+    let is_deleted = |guest: &_| given && app.replica.tombstone(*guest).is_some();
+    let deleted = Vec::from_iter(space.shared_with().filter(is_deleted));
     let edit = app.edit(id, caller.author(), move |edit| {
+        deleted.into_iter().for_each(|guest| Space::end_share(edit, guest));
         edit.set_sparse(Space::trusted_repository, trusted.unwrap_or_default());
         edit.set(Space::consent, consent);
         if !given {

@@ -6,6 +6,7 @@ use knot_core::{
     model::{Space, User},
     replica::Replica,
 };
+use knot_facts::guests::has_lapsed_consent;
 use knot_rights::grants_hold;
 use knot_server_state::access::until_excluded;
 
@@ -18,7 +19,10 @@ pub fn refusal(replica: &Replica, user: Id<User>, space: Id<Space>) -> Option<&'
         Some("the space belongs to another user, who could sign with your keys: connect without -A")
     } else if space.confined_to.is_some() {
         Some("the space's confined token could sign with your keys: connect without -A")
-    } else if !consent::holds(&space) || !grants_hold(replica, &space) {
+    } else if !consent::holds(&space)
+        || !grants_hold(replica, &space)
+        || has_lapsed_consent(replica, &space)
+    {
         Some(
             "the space may not use your secrets: if you trust its files and users, run `knot space consent`",
         )

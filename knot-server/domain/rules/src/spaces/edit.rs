@@ -249,10 +249,14 @@ pub async fn share(
         before_share::check_restored(app, &space, &user.name)?;
     }
     note_document(&app.replica, "recipient", id);
-    let maker = Maker::of(app, caller)?;
+    let (maker, takeovers) = (Maker::of(app, caller)?, user.takeover_count());
     let insert = move |edit: &mut Edit<'_, Space>| {
+        if edit.share_predates(id, takeovers) {
+            Space::end_share(edit, id);
+        }
         let ownership = edit.ownership;
         maker.sign(edit, Grant::Share(id));
+        edit.put(Space::takeovers_seen, &id, takeovers);
         if !edit.is_shared_with(id) {
             edit.set(Space::consent, None);
             // The owner may be consenting on another server, without knowing of this share.

@@ -20,6 +20,7 @@ const CONTROLS: &[(&str, &str, &str)] = &[
     ("space show", "", "the space's page"),
     ("space consent", "", "the button Allow secrets"),
     ("space share", "", "the tab Sharing"),
+    ("space unshare", "", "the tab Sharing"),
     ("space forward", "", "Forward port in the tab Settings"),
     ("space take-over", "", "the button Take over"),
     ("space fetch-copy", "", "the button Fetch into a new space"),

@@ -1,22 +1,33 @@
-//! Ends the grants of spaces that an older server, or one that was cut off, has left in force.
+//! Ends the grants of spaces that have lost their reason through another document, or that an older server, or one that
+//! was cut off, has left in force.
 
 use knot_core::{
-    id::{Author, Id},
-    model::{Space, User},
-    replica::{Changed, Replica},
+    id::{Author, Id, Kind},
+    model::{Group, Role, Secret, Space, Template, User, Variable},
+    replica::{Changed, Doc, EditError, Replica},
     schema::Entity as _,
 };
+use knot_rights::is_reset_since_share;
 
 use super::parameters;
-use crate::{failure::Failure, indexes::Among};
+use crate::{failure::Failure, guests::has_lapsed_consent, indexes::Among};
 
-/// Removes each consent that a share has ended, takes back each space that predates a takeover of
-/// its owner's account, and clears the secret parameters of earlier owners, for as long as the future is polled.
-///
-/// Older servers share a space without removing its consent. The consent must not return when the
-/// share ends, because the guest may have left a program behind.
+/// The kinds of the documents that decide whether a user is a guest.
+const WATCHED: [Kind; 7] = [
+    Space::KIND,
+    User::KIND,
+    Group::KIND,
+    Role::KIND,
+    Template::KIND,
+    Secret::KIND,
+    Variable::KIND,
+];
+
+/// [Ends the grants](end_grants) of all spaces, and clears the secret parameters of earlier owners, for as long as the
+/// future is polled.
 pub async fn remove_ended_consents(replica: Replica) {
-    let is_watched = |changed| matches!(changed, Changed::Document(doc) if [Space::KIND, User::KIND].contains(&doc.kind));
+    let is_watched =
+        |changed| matches!(changed, Changed::Document(doc) if WATCHED.contains(&doc.kind));
     let mut changes = replica.watch_where(is_watched).ignoring(&Space::REMARKS).relaxed();
     // This server may have stopped before a repair, or have been of an older release.
     for space in replica.list::<Space>() {
@@ -24,23 +35,41 @@ pub async fn remove_ended_consents(replica: Replica) {
     }
     loop {
         let doc = changes.next().await.subject();
-        match doc.kind {
-            User::KIND => repair_all(&replica, Id::from_uuid(doc.uuid)).await,
-            _ => repair(&replica, Id::from_uuid(doc.uuid)).await,
+        let spaces = match doc.kind {
+            Space::KIND => Vec::from_iter(replica.get(Id::from_uuid(doc.uuid))),
+            User::KIND => {
+                [of_reset_user(&replica, Id::from_uuid(doc.uuid)), with_lapsed_consent(&replica)]
+                    .concat()
+            }
+            _ => with_lapsed_consent(&replica),
+        };
+        for space in spaces {
+            repair(&replica, space.id()).await;
         }
     }
 }
 
-async fn repair_all(replica: &Replica, user: Id<User>) {
-    if replica.get(user).is_some_and(|user| user.takeover_count() > 0) {
-        for space in Among::Owner(user).list(replica) {
-            repair(replica, space.id()).await;
-        }
+/// Returns the spaces of which a user is the owner or a guest, if the account was ever taken over.
+fn of_reset_user(replica: &Replica, user: Id<User>) -> Vec<Doc<Space>> {
+    match replica.get(user).is_some_and(|user| user.takeover_count() > 0) {
+        true => [Among::Owner(user).list(replica), Among::SharedWith(user).list(replica)].concat(),
+        false => Vec::new(),
     }
+}
+
+fn with_lapsed_consent(replica: &Replica) -> Vec<Doc<Space>> {
+    let for_guests = replica.shared_index(|space: &Doc<Space>| {
+        space.valid_consent().filter(|consent| !consent.shared_with.is_empty()).map(drop)
+    });
+    let mut spaces = for_guests.key(()).take(usize::MAX).docs;
+    spaces.retain(|space| has_lapsed_consent(replica, space));
+    spaces
 }
 
 async fn repair(replica: &Replica, id: Id<Space>) {
-    end_grants(replica, id).await;
+    if let Err(error) = end_grants(replica, id).await {
+        tracing::warn!(space = %id, %error, "cannot end the grants of a space");
+    }
     // Each start checks this too, unless the home is of an older release.
     if let Some(space) = replica.get(id).filter(|space| space.ownership.term > 1)
         && let Err(Failure(error)) = parameters::settle(replica, &space).await
@@ -49,25 +78,43 @@ async fn repair(replica: &Replica, id: Id<Space>) {
     }
 }
 
-async fn end_grants(replica: &Replica, id: Id<Space>) {
-    let Some(space) = replica.get(id) else { return };
+/// Removes the consent of a space if a share has ended it, or if it names a former guest. Ends the shares that predate a
+/// takeover of their guest's account, and takes the space back if it predates one of its owner's.
+///
+/// Older servers share a space without removing its consent. The consent must not return when the
+/// share ends, because the guest may have left a program behind.
+///
+/// # Errors
+/// The edit cannot be stored.
+pub async fn end_grants(replica: &Replica, id: Id<Space>) -> Result<(), EditError> {
+    let Some(space) = replica.get(id) else { return Ok(()) };
     let owner = space.owner();
     let takeovers = replica.get(owner).map_or(0, |owner| owner.takeover_count());
-    if !has_ended_consent(&space) && !space.predates(takeovers) {
-        return;
+    let lapsed = space.consent.clone().filter(|_| has_lapsed_consent(replica, &space));
+    let reset = space.shared_with().filter(|guest| is_reset_since_share(replica, &space, *guest));
+    let reset = Vec::from_iter(reset.filter_map(|guest| replica.get(guest)));
+    if !has_ended_consent(&space)
+        && !space.predates(takeovers)
+        && lapsed.is_none()
+        && reset.is_empty()
+    {
+        return Ok(());
     }
     let edit = replica.edit(id, Author::Server(replica.me()), move |edit| {
-        if has_ended_consent(edit) {
+        if has_ended_consent(edit) || (lapsed.is_some() && edit.consent == lapsed) {
             edit.set(Space::consent, None);
+        }
+        for guest in reset {
+            if edit.share_predates(guest.id(), guest.takeover_count()) {
+                Space::end_share(edit, guest.id());
+            }
         }
         if edit.owner() == owner {
             Space::take_back(edit, takeovers);
         }
         Ok(())
     });
-    if let Err(error) = edit.await {
-        tracing::warn!(space = %id, %error, "cannot end the grants of a space");
-    }
+    edit.await.map(drop)
 }
 
 fn has_ended_consent(space: &Space) -> bool {

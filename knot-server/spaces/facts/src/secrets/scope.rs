@@ -10,6 +10,7 @@ use knot_core::{
 use knot_input::repository::{self, Prefix, Url};
 use knot_rights::{grants_hold, may_use_template, principal::token_of};
 
+use crate::guests::has_lapsed_consent;
 /// The user or the template that a secret belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
@@ -135,7 +136,7 @@ pub fn in_scope(
 /// and none while it is shared.
 pub(super) fn of_space(replica: &Replica, space: &Space) -> Vec<Doc<Secret>> {
     let mut secrets = in_scope(replica, space.owner(), space.template, url_of(space).as_ref());
-    if !grants_hold(replica, space) {
+    if !grants_hold(replica, space) || has_lapsed_consent(replica, space) {
         secrets.retain(|secret| secret.owner.is_none());
     }
     if space.confined_to.is_some() {

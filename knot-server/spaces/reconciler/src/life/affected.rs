@@ -32,7 +32,8 @@ pub(crate) fn by_owner(replica: &Replica, owner: Id<User>) -> Vec<Doc<Space>> {
     scheduled.chain(Among::Running(owner).list(replica)).collect()
 }
 
-/// Returns the shared spaces that should run on this server. An edit of a user, a group or a role can end a guest's right.
+/// Returns the shared spaces that should run on this server. An edit of a user, a group or a role can end a guest's right,
+/// and so can a new secret of a template.
 pub(crate) fn with_guests(replica: &Replica) -> Vec<Doc<Space>> {
     let shared = replica.shared_index(|space: &Doc<Space>| {
         let has_guests = space.shared_with().next().is_some();

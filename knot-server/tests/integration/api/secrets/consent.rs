@@ -10,6 +10,7 @@ use knot_core::{
 };
 use knot_facts::secrets::remove_ended_consents;
 use knot_records::{SpaceStatus, WorkspaceStatus};
+use knot_server_rules::secrets::ssh_agent;
 use serde_json::{Value, json};
 
 use super::{
@@ -74,6 +75,81 @@ async fn a_share_suspends_the_consent_until_the_owner_renews_it() {
     for server in cluster.servers() {
         assert_eq!(both(server, &app), [None, None], "the owner did not know of this guest");
     }
+}
+
+#[tokio::test]
+async fn the_consent_ends_with_the_right_of_a_guest_whom_it_names() {
+    for end in ["disable", "delete", "reset", "role", "maker", "template"] {
+        let server = start_server().await;
+        let (anna, root) = (anna_with_secrets(&server).await, server.root().await);
+        let (app, consent) =
+            (create(&anna, "app", json!({"url": APP})).await, "/spaces/app/consent");
+        server.create_user("bert").await;
+        let carl = server.create_user("carl").await;
+        root.patch("/users/carl", json!({"roles": ["admin"]})).await.ok();
+        let key = json!({"name": "deploy", "kind": "ssh-key", "scope": ["*"]});
+        root.post("/templates/dev/secrets", key).await.ok();
+        carl.post(&format!("/spaces/{app}/shares"), json!({"user": "bert"})).await.ok();
+        anna.put(consent, json!({})).await.ok();
+        let refuses_agent = || {
+            let space = server.space(&app);
+            ssh_agent::refusal(&server.replica, space.owner(), app.parse().unwrap()).is_some()
+        };
+        assert_eq!((both(&server, &app), refuses_agent()), (twice("annas"), false), "{end}");
+
+        match end {
+            "disable" => root.post("/users/bert/disable", json!({})).await,
+            "delete" => root.delete("/users/bert").await,
+            "reset" => root.post("/users/bert/reset", json!({})).await,
+            "role" => root.patch("/users/bert", json!({"roles": []})).await,
+            "maker" => root.patch("/users/carl", json!({"roles": ["user"]})).await,
+            _ => {
+                root.post("/groups", json!({"name": "team"})).await.ok();
+                root.put("/groups/team/members/anna", json!({})).await.ok();
+                root.apply(&format!("{TEMPLATE}groups: [team]\n")).await
+            }
+        }
+        .ok();
+        assert_eq!((both(&server, &app), refuses_agent()), ([None, None], true), "{end}");
+        let watcher = tokio::spawn(remove_ended_consents(server.replica.clone()));
+        wait_until(&server.replica, || server.space(&app).is_apart()).await;
+
+        if !["delete", "reset"].contains(&end) {
+            let refused = anna.put(consent, json!({})).await;
+            assert!(
+                refused.text.contains("`knot space unshare app bert`"),
+                "{end}: {}",
+                refused.text
+            );
+            anna.post("/spaces/app/unshare", json!({"user": "bert"})).await.ok();
+        }
+        anna.put(consent, json!({})).await.ok();
+        assert_eq!(both(&server, &app), twice("annas"), "{end}");
+        assert_eq!(server.space(&app).shared_with().count(), 0, "{end}");
+        watcher.abort();
+    }
+}
+
+#[tokio::test]
+async fn a_reset_of_a_guest_ends_a_share_that_its_server_did_not_know() {
+    let mut cluster = Cluster::start().await;
+    let (anna, root) = (anna_with_secrets(&cluster.a).await, cluster.a.root().await);
+    cluster.a.create_user("bert").await;
+    let (app, bert) = (create(&anna, "app", json!({"url": APP})).await, json!({"user": "bert"}));
+    let [_, at_b] = cluster.clients(&anna).await;
+    let watcher = tokio::spawn(remove_ended_consents(cluster.a.replica.clone()));
+    cluster.partition().await;
+    root.post("/users/bert/reset", json!({})).await.ok();
+    at_b.post("/spaces/app/shares", bert.clone()).await.ok();
+    at_b.put("/spaces/app/consent", json!({})).await.ok();
+    cluster.heal().await;
+    wait_until(&cluster.a.replica, || cluster.a.space(&app).shared_with().count() == 0).await;
+    assert!(cluster.a.space(&app).is_apart());
+
+    anna.post("/spaces/app/shares", bert).await.ok();
+    anna.put("/spaces/app/consent", json!({})).await.ok();
+    assert_eq!(both(&cluster.a, &app), twice("annas"), "a later share counts");
+    watcher.abort();
 }
 
 #[tokio::test]
