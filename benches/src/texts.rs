@@ -15,7 +15,7 @@ use knot_core::{
     id::ServerId,
     prelude::*,
     replica::{Replica, Service},
-    schema::Schema,
+    schema::{Schema, Text},
     store::sqlite::SqliteStore,
 };
 use serde::Deserialize;
@@ -32,7 +32,25 @@ const KEYSTROKES: usize = 1_000;
 /// The number of earlier insertions in an old text.
 const PLACES: usize = 50_000;
 
-entity! { struct Note("note") { body: Text } }
+nested! { struct Card { body: Text, edits: Counter } }
+entity! { struct Note("note") { body: Text, cards: List<Nested<Card>> } }
+
+/// Returns a text of a note.
+type Place = fn(&mut Note) -> &mut Text;
+
+fn own_text(note: &mut Note) -> &mut Text {
+    &mut note.body
+}
+
+/// The edit also changes another member of that item.
+fn text_of_item(note: &mut Note) -> &mut Text {
+    if note.cards.is_empty() {
+        note.cards.push(Card::default());
+    }
+    let Some(card) = note.cards.iter_mut().next() else { return &mut note.body };
+    card.edits += 1;
+    &mut card.body
+}
 
 /// A file of the repository `josephg/editing-traces`.
 #[derive(Deserialize)]
@@ -83,15 +101,21 @@ pub(crate) async fn measure(trace: &Path) -> BenchResult<()> {
     println!("{:58} ×{:.2}", "  the size", own.bytes as f64 / peer.bytes as f64);
     print_ratio("  opening and reading", own.opening, peer.opening);
 
-    let (short, _) = type_into(1_000, 0).await?;
-    let (long, _) = type_into(1_000_000, 0).await?;
-    let (old, _) = type_into(1_000_000, PLACES).await?;
+    let (short, _) = type_into(own_text, 1_000, 0).await?;
+    let (long, _) = type_into(own_text, 1_000_000, 0).await?;
+    let (old, _) = type_into(own_text, 1_000_000, PLACES).await?;
+    let (item, _) = type_into(text_of_item, 1_000_000, PLACES).await?;
     short.print("A stored keystroke in 1 kB");
     long.print("A stored keystroke in 1 MB");
     print_ratio("  the second, beside the first", long.median(), short.median());
     old.print(&format!("The same after edits at {PLACES} places"));
     print_ratio("  that one, beside the first", old.median(), short.median());
-    println!("{KEYSTROKES} keystrokes in 49 kB: {} bytes on disk", type_into(49_000, 0).await?.1);
+    item.print("The same in an item of a list");
+    print_ratio("  that one, beside the first", item.median(), short.median());
+    println!(
+        "{KEYSTROKES} keystrokes in 49 kB: {} bytes on disk",
+        type_into(own_text, 49_000, 0).await?.1
+    );
     Ok(())
 }
 
@@ -166,22 +190,24 @@ fn plain(patches: &[Patch], wanted: &str) -> BenchResult<Replay> {
 
 /// Types letters at scattered places of a text that has had some `earlier` insertions. Returns the time of each, and the size
 /// of the database in the end.
-async fn type_into(len: usize, earlier: usize) -> BenchResult<(Times, u64)> {
+async fn type_into(text: Place, len: usize, earlier: usize) -> BenchResult<(Times, u64)> {
     let directory = tempfile::tempdir()?;
     let (service, replica) = open(directory.path())?;
     let (notes, mut times) = (replica.all::<Note>(), Times::default());
     let words = String::from_iter(
         (0..len).flat_map(|n| format!("{n} ").into_bytes()).take(len).map(char::from),
     );
-    notes.upsert("post", move |note| note.body += &words).await?;
+    notes.upsert("post", move |note| *text(note) += &words).await?;
     for first in (0..earlier).step_by(BATCH) {
         let places = (first..first + BATCH).map(move |n| n * 104_729 % len);
-        notes.edit("post", |note| places.for_each(|at| note.body.insert_str(at, "y"))).await?;
+        notes
+            .edit("post", move |note| places.for_each(|at| text(note).insert_str(at, "y")))
+            .await?;
     }
     for n in 0..KEYSTROKES {
         // Ten letters make a word.
         let (at, began) = (n / 10 * 7_919 % len + n % 10, Instant::now());
-        notes.edit("post", move |note| note.body.insert_str(at, "x")).await?;
+        notes.edit("post", move |note| text(note).insert_str(at, "x")).await?;
         times.add(began);
     }
     service.stop().await;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     clock::Timestamp,
-    id::{Author, DocId, ServerId},
+    id::{Author, DocId, Kind, ServerId},
 };
 
 /// Proof that a document was deleted, by whom and when. Never removed, so a deleted document cannot
@@ -22,6 +22,9 @@ pub struct Tombstone {
 }
 
 impl Tombstone {
+    /// The kind of the records that say what a deleter has seen. No document has it.
+    pub(crate) const WITNESS: Kind = Kind::new("knot-deleted");
+
     /// Returns a replacement for the lost tombstone of a document that is stored as deleted `since`.
     pub(crate) fn replacement(doc: DocId, since: Timestamp, by: ServerId) -> Option<Self> {
         // In SQLite, a flipped bit can turn the null of a live document into 0 or 1.

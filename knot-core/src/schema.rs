@@ -12,6 +12,8 @@
 //! A [`View`] holds the merged values of a document, and the conflicts between them.
 
 mod assignment;
+mod changes;
+mod clearable;
 mod count;
 pub(crate) mod counter;
 mod declare;
@@ -61,6 +63,9 @@ use std::{
     time::Duration,
 };
 
+#[doc(hidden)]
+pub use changes::{ChangedKeys, Changes};
+pub use clearable::Clearable;
 pub use count::Count;
 pub use counter::Counter;
 #[cfg(feature = "net")]
@@ -89,8 +94,6 @@ pub(crate) use structs::is_lasting;
 pub(crate) use structs::{last_members, revert_items, spare_lasting};
 pub use text::{Cursor, Text, TextField};
 pub(crate) use twins::{KeyedList, Twins};
-#[doc(hidden)]
-pub use value::ChangedKeys;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub(crate) use value::{by_text, entries};
 pub use view::{Conflict, ConflictingValue, View};

@@ -40,7 +40,7 @@ pub(super) async fn measure(Trace { end_content, txns }: Trace) -> BenchResult<(
         let [own, other] = authors.get_disjoint_mut([agent, agent ^ 1])?;
         let parents = parents.iter().filter_map(|parent| versions.get(*parent)?.get(agent ^ 1));
         own.receive(other, parents.copied().max().unwrap_or_default()).await?;
-        let apply = move |Note { body }: &mut Note| {
+        let apply = move |Note { body, .. }: &mut Note| {
             patches.iter().for_each(|patch| body.splice(byte_range(body, patch), &patch.2));
         };
         own.replica.all().upsert("post", apply).await?;

@@ -27,7 +27,7 @@ pub enum Principal {
 impl Principal {
     /// Returns the principal of a space.
     pub fn of(space: &Doc<Space>) -> Self {
-        match space.confined_to {
+        match *space.confined_to {
             Some(token) => Self::Token(token),
             None if space.is_apart() => Self::Space(space.id()),
             None => Self::User(space.owner()),
@@ -77,7 +77,7 @@ pub enum Standing {
 impl Standing {
     /// Returns the standing of a space's token; `None` if the space is not confined.
     pub fn of(replica: &Replica, space: &Space) -> Option<Self> {
-        let id = space.confined_to?;
+        let id = (*space.confined_to)?;
         let missing = |is_deleted| Some(if is_deleted { Self::Ended } else { Self::Doubtful });
         let Some(token) = replica.get(id) else { return missing(replica.tombstone(id).is_some()) };
         let Some(user) = replica.get(token.user) else {

@@ -347,6 +347,7 @@ impl Core {
         }
         self.answer_deferred(&mut effects);
         self.send_presence(now, &mut effects);
+        self.attach_witnesses(&mut effects);
         self.trim_cache();
         if idle {
             self.maintain();

@@ -12,13 +12,13 @@ use uuid::Uuid;
 
 use super::{
     Changed, Replica,
-    index::{Entry, Index},
+    index::{Earlier, Entry, Index},
 };
 use crate::{
     clock::Timestamp,
     id::{ChangeHash, DocId, Kind, ServerId},
     schema::Schema,
-    sync::observing::{Item, Key, Version},
+    sync::observing::{Item, Key, Version, differences},
 };
 
 const FIRST_SERVER: ServerId = ServerId(Uuid::nil());
@@ -169,6 +169,15 @@ impl Observed {
         &self.0
     }
 
+    /// Returns the state from which the typed value of a document with a text follows.
+    fn earlier(&self, item: &Item) -> Option<(DocId, Earlier)> {
+        let Item::Document { doc, view, .. } = item else { return None };
+        let shown = || self.0.shown.read(|index| index.documents.get(doc).cloned());
+        let before = self.0.schema.has_text(doc.kind).then(shown)??;
+        let keys = differences(&before.view.to_arc().fields, &view.fields).into_keys();
+        Some((*doc, before.before(&keys.map(Arc::from).collect())?))
+    }
+
     /// Shows these items in place of any others with their keys, and removes the `forgotten` ones.
     pub(crate) fn show(&self, items: Vec<Item>, forgotten: &[Key]) {
         let keys = items.iter().map(Item::key).chain(forgotten.iter().copied());
@@ -177,13 +186,15 @@ impl Observed {
             Key::Record(subject, _) => Changed::Record(subject),
         });
         let (changed, now) = (changed.collect(), Timestamp::now());
+        let mut earlier = BTreeMap::from_iter(items.iter().filter_map(|item| self.earlier(item)));
         self.0.shown.show(&changed, |index| {
             for item in items {
                 match item {
                     Item::Document { doc, heads, view } => {
+                        let earlier = earlier.remove(&doc);
                         forget(index, doc);
                         let entry = Entry::new(doc.kind, &self.0.schema, heads, view).packed();
-                        index.documents.insert(doc, entry);
+                        index.documents.insert(doc, entry.after(earlier));
                     }
                     Item::Deleted(tombstone) => {
                         index.delete(tombstone, now);

@@ -16,8 +16,8 @@ use crate::{
     wire,
 };
 
-/// The kind of the records' subjects. No document has it.
-pub(super) const KIND: Kind = Kind::new("knot-deleted");
+/// The kind of the records' subjects.
+pub(super) const KIND: Kind = Tombstone::WITNESS;
 
 /// The changes that one server holds of a deleted document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

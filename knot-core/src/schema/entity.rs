@@ -31,6 +31,7 @@ use super::{Field, FieldValue, MergeRule, Shape};
 ///
 /// The macro creates a plain struct with a member for each field (`T`, `BTreeSet<K>`,
 /// `BTreeMap<K, T>`, a [`Revocable`](crate::schema::Revocable) of these two for `[RemovalWins]`, a
+/// [`Clearable`](crate::schema::Clearable) of an option with that rule, a
 /// [`Count`](crate::schema::Count) for a [`Counter`](crate::schema::Counter), `Items<T>` for a
 /// [`List`](crate::schema::List), a [`Text`](crate::schema::Text), or `T` for a [`Nested<T>`](crate::schema::Nested)), and an associated
 /// constant of the same name, which the setters of [`Edit`](crate::schema::Edit) accept. A [`MergeRule`] in
@@ -151,13 +152,14 @@ macro_rules! entity {
             }
 
             fn follow(&self, fields: &$crate::schema::Fields, changed: &$crate::schema::ChangedKeys) -> Self {
+                let changes = $crate::schema::Changes::new(fields, changed);
                 Self { $(
                     $(#[cfg $when])*
                     $member: $crate::schema::checks::follow_member::<Self, _, _>(
                         &$crate::__field!(@checked_value Self::$member),
                         &self.$member,
                         fields,
-                        changed,
+                        &changes,
                     ),
                 )+ }
             }

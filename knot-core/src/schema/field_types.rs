@@ -22,6 +22,7 @@ macro_rules! __field {
     (@member $name:ty, [RemovalWins] Map $($rest:tt)*) => {
         $crate::schema::Revocable<$crate::__field!(@member $name, Map $($rest)*)>
     };
+    (@member $name:ty, [RemovalWins] Field<$type:ty>) => { $crate::schema::Clearable<$type> };
     (@member $name:ty, [$rule:ident] $($field:tt)+) => { $crate::__field!(@member $name, $($field)+) };
     (@member $name:ty, Field<$type:ty>) => { $type };
     (@member $name:ty, Set<$key:ty>) => { ::std::collections::BTreeSet<$key> };

@@ -9,7 +9,7 @@
 //!
 //! A new entry's number is the sum of the first two kinds. So it is higher if its creator has seen further removals.
 
-use super::{Fields, Scalar, Writer, value::entries};
+use super::{Changes, Fields, Scalar, Writer, value::entries};
 use crate::digest;
 
 /// `outer` has the ids of the items around the map, each followed by `/`.
@@ -25,6 +25,14 @@ fn integer(stored: Option<&Scalar>) -> Option<i64> {
 pub(super) fn current(fields: &Fields, name: &str, outer: &str, key: &str) -> Option<i64> {
     let written = integer(fields.get(&format!("{name}/{outer}{key}")))?;
     Some(integer(fields.get(&format!("{}!", base(name, outer, key)))).unwrap_or(written))
+}
+
+/// Returns whether a key may have another entry than before some changes.
+pub(super) fn may_be_new(name: &str, key: &str, changes: &Changes<'_>) -> bool {
+    let number = format!("{}/{}!", changes.head(&format!("{name}@#")), Writer::derived(&key).id());
+    [format!("{}/{key}", changes.head(name)), number]
+        .iter()
+        .any(|one| changes.keys.contains(one.as_str()))
 }
 
 /// Returns whether a key has an entry, has had one, or was revoked.

@@ -23,13 +23,15 @@ pub(crate) struct Intents {
     pub(crate) entries: BTreeMap<&'static str, Vec<(String, ItemEdit)>>,
     /// The keys `name/<key>` of the entries with structs that the edit removes or revokes.
     pub(crate) removals: BTreeSet<String>,
-    /// The keys that `Revocable::remove` has not found. They are written although they have no value.
+    /// The keys that a `Revocable` or a `Clearable` has removed without finding them. They are written although they have no value.
     pub(crate) revoked: BTreeSet<String>,
     /// The `lists` that were empty, and have been assigned. Equal assignments on several nodes count once.
     pub(crate) filled: BTreeSet<&'static str>,
     /// The lists and maps of structs that the edit has changed or reset.
     pub(super) changed: BTreeSet<&'static str>,
     pub(super) transfers: Transfers,
+    /// Whether the edit depends on stored runs of texts: it removes an item, or fills a text or a list.
+    pub(super) needs_runs: bool,
     /// Whether the edit creates its document, or one entry, with values that are the same on every server.
     pub(crate) is_seed: bool,
     /// Whether the author has seen only the values that readers get; see `unseen.rs`.
@@ -77,11 +79,13 @@ pub(crate) struct Wanted {
 pub(crate) struct ItemEdit {
     pub(crate) values: Fields,
     pub(crate) intents: Intents,
+    /// Whether it is known not to depend on the stored runs of the item's texts.
+    pub(super) ignores_runs: bool,
 }
 
 impl From<Fields> for ItemEdit {
     fn from(values: Fields) -> Self {
-        Self { values, intents: Intents::default() }
+        Self { values, ..Self::default() }
     }
 }
 

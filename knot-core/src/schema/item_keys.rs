@@ -6,18 +6,63 @@
 //! An item of a list exists while `name@/<id>` has a position. An entry of a map exists while `name/<key>` has a
 //! number. `incarnation.rs` describes the number in its id.
 
-use std::collections::BTreeMap;
+use std::{cell::OnceCell, collections::BTreeMap, iter::successors};
 
-use super::{Fields, incarnation};
+use super::{Fields, Scalar, incarnation, runs::is_run};
 
 /// Separates the name of a list or a map from that of a member. No declared key contains it.
 const MEMBER: &str = "@.";
 
 /// Returns the members of each item of the list or map `name`, by its id. Their keys lack the id.
 pub(crate) fn split<'a>(fields: &'a Fields, name: &str) -> BTreeMap<&'a str, Fields> {
-    let mut items = BTreeMap::<_, Fields>::new();
     // `/` is the character after `.`.
-    for (key, value) in fields.range(format!("{name}@.")..format!("{name}@/")) {
+    by_item(fields.range(format!("{name}@.")..format!("{name}@/")))
+}
+
+/// Like [`split`], without the runs of texts. It takes no time for those.
+pub(super) fn split_without_runs<'a>(fields: &'a Fields, name: &str) -> BTreeMap<&'a str, Fields> {
+    let from = |first: String| fields.range(first..format!("{name}@/"));
+    let heads = successors(Some(from(format!("{name}@."))), |rest| {
+        let (run, _) = rest.clone().find(|(key, _)| is_run(key))?;
+        // `0` is the character after `/`.
+        Some(from(format!("{}0", run.split_once('/')?.0)))
+    });
+    by_item(heads.flat_map(|rest| rest.take_while(|(key, _)| !is_run(key))))
+}
+
+/// The members of the items of a list or a map. Most edits need no runs of texts, which can be many.
+pub(super) struct StoredItems<'a> {
+    fields: &'a Fields,
+    pub(super) name: &'static str,
+    without_runs: BTreeMap<&'a str, Fields>,
+    whole: OnceCell<BTreeMap<&'a str, Fields>>,
+}
+
+impl<'a> StoredItems<'a> {
+    pub(super) fn new(fields: &'a Fields, name: &'static str) -> Self {
+        Self {
+            fields,
+            name,
+            without_runs: split_without_runs(fields, name),
+            whole: OnceCell::new(),
+        }
+    }
+
+    /// Returns the members of an item, with or without the runs of its texts.
+    pub(super) fn get(&self, id: &str, has_runs: bool) -> Option<&Fields> {
+        if has_runs { self.whole() } else { &self.without_runs }.get(id)
+    }
+
+    pub(super) fn whole(&self) -> &BTreeMap<&'a str, Fields> {
+        self.whole.get_or_init(|| split(self.fields, self.name))
+    }
+}
+
+fn by_item<'a>(
+    members: impl Iterator<Item = (&'a String, &'a Scalar)>,
+) -> BTreeMap<&'a str, Fields> {
+    let mut items = BTreeMap::<_, Fields>::new();
+    for (key, value) in members {
         let Some((head, path)) = key.split_once('/') else { continue };
         let (id, key) = match path.split_once('/') {
             Some((id, rest)) => (id, format!("{head}/{rest}")),
@@ -106,7 +151,18 @@ pub(crate) fn is_bookkeeping(key: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::Scalar;
+
+    #[test]
+    fn only_the_runs_of_texts_are_left_out() {
+        let fields = |keys: &[&str]| {
+            Fields::from_iter(keys.iter().map(|key| (key.to_string(), Scalar::Null)))
+        };
+        let others =
+            ["m@.a/1", "m@.b@~x/1", "m@.c/2/k", "m@.in@.z/1/x", "m@.z/1", "m@/1", "n@.a/1"];
+        let runs = ["m@.b@~/1/r", "m@.b@~/2/r", "m@.in@.t@~/1/x/r", "m@.zz@~/3/r"];
+        let all = fields(&[others.as_slice(), &runs].concat());
+        assert_eq!(split_without_runs(&all, "m"), split(&fields(&others), "m"));
+    }
 
     #[test]
     fn a_member_belongs_to_its_entry_whatever_the_key() {

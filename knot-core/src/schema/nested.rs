@@ -3,8 +3,8 @@
 use std::marker::PhantomData;
 
 use super::{
-    ChangedKeys, Counter, Edit, Entity, Field, Fields, List, Map, MergeRule, Resettable, Scalar,
-    Set, Shape, TextField, Unstorable, entity,
+    Changes, Counter, Edit, Entity, Field, Fields, List, Map, MergeRule, Resettable, Scalar, Set,
+    Shape, TextField, Unstorable, entity,
     joined_keys::JoinedKeys,
     knowledge::Knowledge,
     layout::{Form, Layout, Part},
@@ -125,7 +125,7 @@ macro_rules! nested {
                 &self,
                 prefix: &'static str,
                 fields: &$crate::schema::Fields,
-                changed: &$crate::schema::ChangedKeys,
+                changes: &$crate::schema::Changes<'_>,
             ) -> Self {
                 Self { $(
                     $(#[cfg $when])*
@@ -133,7 +133,7 @@ macro_rules! nested {
                         &$crate::nested!(@member $crate::schema::checks::Outer, prefix, Self::$member),
                         &self.$member,
                         fields,
-                        changed,
+                        changes,
                     ),
                 )+ }
             }
@@ -231,9 +231,10 @@ pub trait Members: Sized {
     /// Reads the struct that is stored under a key.
     #[doc(hidden)]
     fn read(prefix: &'static str, fields: &Fields) -> Self;
-    /// Like [`Members::read`], for fields that differ from those of this value only in some keys.
+    /// Like [`Members::read`], for fields that differ from those of this value only in some keys. In an item, they lack
+    /// the runs of texts.
     #[doc(hidden)]
-    fn follow(&self, prefix: &'static str, fields: &Fields, _changed: &ChangedKeys) -> Self {
+    fn follow(&self, prefix: &'static str, fields: &Fields, _changes: &Changes<'_>) -> Self {
         Self::read(prefix, fields)
     }
     /// Encodes the member with this stored key, if it is a [`Field`].
@@ -338,8 +339,8 @@ impl<E: Entity, T: Members> Shape<E> for Nested<E, T> {
         T::read(self.name, fields)
     }
 
-    fn follow(&self, earlier: &T, fields: &Fields, changed: &ChangedKeys) -> T {
-        earlier.follow(self.name, fields, changed)
+    fn follow(&self, earlier: &T, fields: &Fields, changes: &Changes<'_>) -> T {
+        earlier.follow(self.name, fields, changes)
     }
 
     fn write(&self, before: &T, after: &T, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {

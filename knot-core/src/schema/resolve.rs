@@ -3,7 +3,7 @@
 use super::{
     Fields, Puts, Scalar, Unstorable, Writer, counter, incarnation,
     intents::ItemEdit,
-    item_keys::{split, with_id},
+    item_keys::{StoredItems, with_id},
     list,
 };
 
@@ -49,19 +49,21 @@ impl Puts {
             self.values.extend(text.resolve(fields, name, intents.is_seed, writer));
         }
         for (name, changed) in intents.entries {
-            let items = split(fields, name);
+            let items = StoredItems::new(fields, name);
             for (id, edit) in changed {
+                let stored = items.get(&id, intents.is_seed || !edit.ignores_runs);
                 let Self { values, forced, .. } =
-                    edit.into_puts(items.get(id.as_str()), intents.is_seed, writer)?;
+                    edit.into_puts(stored, intents.is_seed, writer)?;
                 self.forced.extend(forced.iter().map(|key| with_id(key, &id)));
                 self.values.extend(values.into_iter().map(|(key, new)| (with_id(&key, &id), new)));
             }
         }
         for (name, mut wanted) in intents.lists {
-            let items = split(fields, name);
+            let items = StoredItems::new(fields, name);
             let is_filled = intents.filled.contains(name);
             for item in wanted.iter_mut().filter(|item| !item.members.is_empty()) {
-                let stored = item.id.as_deref().and_then(|id| items.get(id));
+                let has_runs = intents.is_seed || !item.members.ignores_runs;
+                let stored = item.id.as_deref().and_then(|id| items.get(id, has_runs));
                 let edit = std::mem::take(&mut item.members);
                 let Self { values, forced, .. } =
                     edit.into_puts(stored, intents.is_seed || is_filled, writer)?;

@@ -45,7 +45,7 @@ impl TextEdit {
     ) -> Fields {
         match is_seed || self.is_reset {
             true => self.write_once(fields, &head(name)),
-            false => self.before.write(fields, &head(name), &self.splices, writer),
+            false => self.before.write(&head(name), &self.splices, writer),
         }
     }
 
@@ -56,7 +56,7 @@ impl TextEdit {
         let is_unused =
             |writer: &Writer| !entries(fields, head).any(|(id, _)| id.starts_with(writer.id()));
         let mut writer = { writers }.find(is_unused).unwrap_or_else(Writer::shared);
-        self.before.write(fields, head, &self.splices, &mut writer)
+        self.before.write(head, &self.splices, &mut writer)
     }
 
     /// Returns the text that the author of the edit has seen at its end.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    ChangedKeys, Edit, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Revocable,
-    Scalar, Set,
+    Changes, Edit, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Revocable, Scalar,
+    Set,
     knowledge::{Knowledge, UNREADABLE_ENTRY, stand_in},
     value::{edited, element_key, empty_entry, entries},
 };
@@ -29,7 +29,7 @@ pub trait Shape<E> {
         &self,
         _earlier: &Self::Value,
         fields: &Fields,
-        _changed: &ChangedKeys,
+        _changes: &Changes<'_>,
     ) -> Self::Value {
         self.read(fields)
     }
@@ -48,32 +48,50 @@ pub trait Shape<E> {
         after: &Self::Value,
         edit: &mut Edit<'_, E>,
     ) -> Result<(), Unstorable>;
-    /// Removes an encoded key from a set or a map, unless the edit has put it there.
+    /// Removes an encoded key from a set or a map, or the value of an option, unless the edit has put it there.
     #[doc(hidden)]
     fn revoke(&self, _key: &str, _after: &Self::Value, _edit: &mut Edit<'_, E>) {}
 }
 
 /// The member of a struct that holds the value `V` of a field.
-pub trait Holder<V>: From<V> {
-    /// Returns the value, and the encoded keys that an edit has removed although they were missing.
-    fn parts(&self) -> (&V, Option<&BTreeSet<String>>);
+pub trait Holder<V> {
+    /// Creates the member for a stored value.
+    fn holding(value: V) -> Self;
+    /// Returns the value.
+    fn value(&self) -> &V;
+    /// Returns the encoded keys that an edit has removed although they were missing. A single value has the empty key.
+    fn revoked(&self) -> impl Iterator<Item = &str> {
+        std::iter::empty()
+    }
 }
 
 impl<V> Holder<V> for V {
-    fn parts(&self) -> (&V, Option<&BTreeSet<String>>) {
-        (self, None)
+    fn holding(value: V) -> Self {
+        value
+    }
+
+    fn value(&self) -> &V {
+        self
     }
 }
 
 impl<V> Holder<V> for Revocable<V> {
-    fn parts(&self) -> (&V, Option<&BTreeSet<String>>) {
-        (&self.held, Some(&self.revoked))
+    fn holding(value: V) -> Self {
+        value.into()
+    }
+
+    fn value(&self) -> &V {
+        &self.held
+    }
+
+    fn revoked(&self) -> impl Iterator<Item = &str> {
+        self.revoked.iter().map(String::as_str)
     }
 }
 
 /// Reads the member of a struct.
 pub fn read_member<E, F: Shape<E>, M: Holder<F::Value>>(field: &F, fields: &Fields) -> M {
-    field.read(fields).into()
+    M::holding(field.read(fields))
 }
 
 /// Reads the member of a struct after some keys have changed.
@@ -81,9 +99,9 @@ pub fn follow_member<E, F: Shape<E>, M: Holder<F::Value>>(
     field: &F,
     earlier: &M,
     fields: &Fields,
-    changed: &ChangedKeys,
+    changes: &Changes<'_>,
 ) -> M {
-    field.follow(earlier.parts().0, fields, changed).into()
+    M::holding(field.follow(earlier.value(), fields, changes))
 }
 
 /// Writes what an edit has done to the member of a struct.
@@ -96,9 +114,8 @@ pub fn write_member<E, F: Shape<E>, M: Holder<F::Value>>(
     after: &M,
     edit: &mut Edit<'_, E>,
 ) -> Result<(), Unstorable> {
-    let (after, revoked) = after.parts();
-    field.write(before.parts().0, after, edit)?;
-    revoked.into_iter().flatten().for_each(|key| field.revoke(key, after, edit));
+    field.write(before.value(), after.value(), edit)?;
+    after.revoked().for_each(|key| field.revoke(key, after.value(), edit));
     Ok(())
 }
 
@@ -128,7 +145,12 @@ impl Unstorable {
 
 impl<E: Entity, T: FieldValue + PartialEq> Shape<E> for Field<E, T> {
     type Value = T;
-    const RULES: &'static [MergeRule] = if T::IS_ORDERED { ALL_RULES } else { UNORDERED_RULES };
+    const RULES: &'static [MergeRule] = match (T::IS_ORDERED, T::IS_OPTIONAL) {
+        (true, true) => ALL_RULES,
+        (false, true) => UNORDERED_RULES,
+        (true, false) => &[MergeRule::Register, MergeRule::LargestWins],
+        (false, false) => &[MergeRule::Register],
+    };
 
     fn read(&self, fields: &Fields) -> T {
         Field::read(self, fields)
@@ -150,6 +172,13 @@ impl<E: Entity, T: FieldValue + PartialEq> Shape<E> for Field<E, T> {
             );
         }
         Ok(())
+    }
+
+    fn revoke(&self, _: &str, after: &T, edit: &mut Edit<'_, E>) {
+        if after.to_scalar() == Scalar::Null {
+            edit.intents.revoked.insert(self.name.to_owned());
+            edit.force_key(self.name.to_owned(), Scalar::Null);
+        }
     }
 }
 

@@ -23,12 +23,12 @@ pub(super) use list::replace_items;
 pub(crate) use revert::revert_items;
 
 use super::{
-    Edit, Entity, FieldValue, Fields, Inspect, Members, MergeRule, Nested, Puts, Unstorable, View,
-    Writer,
+    Changes, Edit, Entity, FieldValue, Fields, Inspect, Members, MergeRule, Nested, Puts,
+    Unstorable, View, Writer,
     assignment::{self, Touched},
     incarnation,
     intents::ItemEdit,
-    item_keys::entry_id,
+    item_keys::{StoredItems, entry_id},
     joined_keys::JoinedKeys,
     knowledge::{Knowledge, Transfers},
 };
@@ -97,6 +97,17 @@ pub(super) fn read_item<S: Members>(name: &'static str, members: Option<&Fields>
     S::read(prefix(name), members.unwrap_or(&Fields::new()))
 }
 
+/// Reads an item from its members without the runs of its texts, which follow from its `earlier` value.
+fn follow_item<S: Members>(
+    name: &'static str,
+    earlier: Option<&S>,
+    members: Option<&Fields>,
+    changes: &Changes<'_>,
+) -> S {
+    let follow = |item: &S| item.follow(prefix(name), members.unwrap_or(&Fields::new()), changes);
+    earlier.map_or_else(|| follow(&read_item(name, None)), follow)
+}
+
 /// Returns how much of an item this version knows. That includes retired members.
 fn inspect_item<S: Members>(name: &'static str, members: Option<&Fields>) -> Knowledge {
     Nested::<(), S>::new(prefix(name)).take(&mut members.cloned().unwrap_or_default())
@@ -123,7 +134,31 @@ fn edit_item<E: Entity, S: Members>(
     }
     let Puts { values, intents, .. } = edit.into_puts();
     *transfers = intents.transfers;
-    Ok(ItemEdit { values, intents })
+    Ok(ItemEdit { values, intents, ignores_runs: false })
+}
+
+/// Like [`edit_item`], for an item of the edited document. It copies the stored runs of texts only if the edit needs them.
+fn edit_stored<E: Entity, S: Members>(
+    items: &StoredItems<'_>,
+    id: Option<&str>,
+    (before, after): (Option<&S>, &S),
+    may_be_stale: bool,
+    edit: &mut Edit<'_, E>,
+) -> Result<ItemEdit, Unstorable> {
+    let attempt = |has_runs| {
+        let (members, mut transfers) =
+            (id.and_then(|id| items.get(id, has_runs)), edit.intents.transfers);
+        let item =
+            edit_item::<E, S>(items.name, members, before, after, may_be_stale, &mut transfers)?;
+        Ok((ItemEdit { ignores_runs: !has_runs, ..item }, transfers))
+    };
+    let (item, transfers) = match attempt(false)? {
+        (item, _) if item.intents.needs_runs => attempt(true)?,
+        done => done,
+    };
+    edit.intents.transfers = transfers;
+    edit.intents.needs_runs |= item.intents.needs_runs;
+    Ok(item)
 }
 
 /// Returns whether two states of an item differ at most as an outdated copy can: in counts, or in lower largest values.

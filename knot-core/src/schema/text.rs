@@ -9,7 +9,7 @@ pub use cursor::Cursor;
 pub use value::Text;
 
 use super::{
-    ChangedKeys, Edit, Entity, Fields, MergeRule, Resettable, Shape, Unstorable,
+    Changes, Edit, Entity, Fields, MergeRule, Resettable, Shape, Unstorable,
     layout::{Form, Layout, Part},
     runs::{Sequence, Splice, TextEdit, head},
 };
@@ -28,6 +28,7 @@ impl<E> TextField<E> {
 
     fn change(&self, text: TextEdit, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
         let reason = "this edit has changed the text already; make all changes in one `update`";
+        edit.intents.needs_runs |= text.is_reset && !text.splices.is_empty();
         match text.splices.is_empty() || edit.intents.texts.insert(self.name, text).is_none() {
             true => Ok(()),
             false => Err(Unstorable::new(self.name, reason)),
@@ -43,8 +44,9 @@ impl<E: Entity> Shape<E> for TextField<E> {
         Text::stored(Arc::new(Sequence::read(fields, &head(self.name))))
     }
 
-    fn follow(&self, earlier: &Text, fields: &Fields, changed: &ChangedKeys) -> Text {
-        Text::stored(earlier.sequence().follow(fields, &head(self.name), changed))
+    fn follow(&self, earlier: &Text, _: &Fields, changes: &Changes<'_>) -> Text {
+        let head = changes.head(&head(self.name));
+        Text::stored(earlier.sequence().follow(changes.document, &head, changes.keys))
     }
 
     fn write(&self, before: &Text, after: &Text, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {

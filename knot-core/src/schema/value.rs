@@ -28,9 +28,6 @@ pub enum Scalar {
 /// The values of a document by key, after merging. Keys whose value is null are left out.
 pub type Fields = BTreeMap<String, Scalar>;
 
-/// The keys in which two states of a document may differ.
-pub type ChangedKeys = BTreeSet<std::sync::Arc<str>>;
-
 /// A Rust type that is stored as one scalar.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be stored in a field",

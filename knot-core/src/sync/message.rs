@@ -142,7 +142,7 @@ impl Updates {
         self.changes.is_empty() && self.tombstones.is_empty() && self.records.is_empty()
     }
 
-    /// Returns the tombstones, and the changes of the documents that have only little here. Returns `None` if there are none,
+    /// Returns the tombstones with their witnesses, and the changes of the documents that have only little here. Returns `None` if there are none,
     /// or if together they are bulk themselves.
     pub(crate) fn small_part(&self) -> Option<Self> {
         let mut sizes = BTreeMap::<DocId, usize>::new();
@@ -152,10 +152,14 @@ impl Updates {
         sizes.retain(|_, size| *size <= SMALL);
         let total = sizes.values().sum::<usize>() + self.tombstones.len() * TOMBSTONE_LEN;
         let changes = self.changes.iter().filter(|one| sizes.contains_key(&one.doc)).cloned();
+        let is_witness = |record: &&Record| {
+            !self.tombstones.is_empty() && record.subject.kind == Tombstone::WITNESS
+        };
         (1..=4 * SMALL).contains(&total).then(|| Self {
             changes: changes.collect(),
             tombstones: self.tombstones.clone(),
-            ..Self::default()
+            records: self.records.iter().filter(is_witness).cloned().collect(),
+            hops: None,
         })
     }
 }

@@ -191,7 +191,8 @@ impl Patch {
     }
 }
 
-fn differences<T: Clone + PartialEq>(
+/// Returns the keys that differ between two maps, each with its later value.
+pub(crate) fn differences<T: Clone + PartialEq>(
     before: &BTreeMap<String, T>,
     after: &BTreeMap<String, T>,
 ) -> Differences<T> {

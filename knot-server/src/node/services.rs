@@ -77,7 +77,7 @@ impl Services {
         if !replica.is_mirror() {
             tasks.spawn(knot_facts::migrations::owners::follow(replica.clone()));
             tasks.spawn(knot_server_rules::accounts::provider_sign_ins::follow(app.clone()));
-            tasks.spawn(knot_server_rules::templates::variables::unseen::follow(app.clone()));
+            tasks.spawn(knot_server_rules::unseen_creations::follow(app.clone()));
             tasks.spawn(keeper::publish(node.clone(), app.backups.clone()));
             tasks.spawn(super::retirement::serve(node.clone(), app.clone()));
             tasks.spawn(keeper::prune(node.clone(), app.backups.clone()));

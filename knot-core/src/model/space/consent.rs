@@ -80,7 +80,7 @@ mod tests {
         assert_eq!(format!("some/{ownership}").parse::<Consent>(), Err(()));
         let holds = |ownership, shared_with: &[Id<User>]| {
             let shares = shared_with.iter().map(|user| (*user, ownership)).collect();
-            let consent = Some(consent.clone());
+            let consent = Some(consent.clone()).into();
             Space { ownership, shares, consent, ..Space::default() }.valid_consent().is_some()
         };
         assert!(holds(ownership, &[]) && holds(ownership, &[bert]));

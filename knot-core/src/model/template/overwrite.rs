@@ -21,7 +21,7 @@ macro_rules! entity_with_overwrite {
     };
 
     (@Field $edit:ident, $field:expr, $current:expr, $wanted:expr) => {
-        $edit.set_sparse($field, $wanted)
+        $edit.set_sparse($field, $wanted.into())
     };
     (@Map $edit:ident, $field:expr, $current:expr, $wanted:expr) => {
         $edit.replace($field, &$current, &$wanted)

@@ -42,6 +42,7 @@ impl Core {
         if !erased.is_empty() {
             self.store.stage_erasure();
         }
+        erased.iter().for_each(|doc| self.keep_unseen_creations(batch, *doc));
         batch.purges.extend(erased);
     }
 

@@ -3,30 +3,69 @@
 //! Nodes that create one natural key independently write to one id, and so share its tombstone. The deleter's witness names
 //! the creations that it had. Every server copies the changes of any other creation to the key's next document. All of them
 //! copy the same changes, so the result is that of a concurrent creation there.
+//!
+//! An erasure leaves no time for that. So its commit makes the copy, and a tombstone never travels without its witness.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed};
 
-use super::{Batch, Core};
+use uuid::Uuid;
+
+use super::{Batch, Core, Effects};
 use crate::{
-    doc::validate,
-    id::{ChangeHash, DocId},
-    replica::{index::Index, keys, witness::Witness},
+    doc::{Stored, StoredChange},
+    id::{ChangeHash, DocId, ServerId},
+    record::Record,
+    replica::{keys, witness::Witness},
+    sync::Message,
 };
 
 impl Core {
     /// Returns the creations of a document that this server deletes in a batch, if it has a natural key.
     pub(super) fn creations(&mut self, batch: &Batch, doc: DocId) -> Option<Vec<ChangeHash>> {
         let has_key = self.entry(batch, doc)?.view.to_arc().fields.contains_key(keys::KEY);
-        if !has_key || !keys::is_derived(doc.uuid) || self.read(|index| index.must_erase(doc)) {
-            return None;
-        }
-        let stored =
+        let stored = (has_key && keys::is_derived(doc.uuid)).then(|| self.all_changes(batch, doc));
+        Some(stored??.creations())
+    }
+
+    /// Returns the stored changes of a document, and those of the batch.
+    fn all_changes(&mut self, batch: &Batch, doc: DocId) -> Option<Stored> {
+        let mut stored =
             self.store.load(doc, true).inspect_err(|error| self.outage.note(error)).ok()?;
-        let unstored =
-            batch.changes.iter().filter(|(other, held)| *other == doc && held.layer == 0);
-        let unstored = unstored.flat_map(|(_, held)| validate::change(&held.bytes));
-        let first = unstored.filter(|change| change.parents().next().is_none());
-        Some(stored.creations().into_iter().chain(first.map(|change| change.hash)).collect())
+        let unstored = batch.changes.iter().filter(|(other, _)| *other == doc);
+        stored.changes.extend(unstored.map(|(_, held)| StoredChange::from(held)));
+        Some(stored)
+    }
+
+    /// Returns the witnesses of the servers that have deleted a document.
+    fn deleters(&self, batch: &Batch, doc: DocId) -> Vec<Witness> {
+        let mut all = self.read(|index| index.witnesses(doc));
+        let [first, last] =
+            [Uuid::nil(), Uuid::max()].map(|end| (Witness::subject(doc), ServerId(end)));
+        let new = batch.records.range(first..=last).map(|(_, (record, _))| record);
+        all.extend(new.filter_map(|record| Some((record.server, Witness::of(record)?))));
+        all.into_values().filter(|witness| witness.deletion.is_some()).collect()
+    }
+
+    /// Adds the witnesses of the deleters to each tombstone with a natural key that a step sends.
+    pub(super) fn attach_witnesses(&self, effects: &mut Effects) {
+        for (_, message) in &mut effects.sends {
+            let Message::Updates(updates) = message else { continue };
+            let docs = updates.tombstones.iter().map(|tombstone| tombstone.doc);
+            let docs = Vec::from_iter(docs.filter(|doc| keys::is_derived(doc.uuid)));
+            if docs.is_empty() {
+                continue;
+            }
+            let key = |record: &Record| (record.subject, record.server);
+            let sent = BTreeSet::from_iter(updates.records.iter().map(key));
+            let is_due = |record: &&Record| {
+                !sent.contains(&key(record))
+                    && Witness::of(record).is_some_and(|one| one.creations.is_some())
+            };
+            self.read(|index| {
+                let witnesses = docs.iter().flat_map(|doc| index.witness_records(*doc));
+                updates.records.extend(witnesses.filter(is_due).cloned());
+            });
+        }
     }
 
     /// Copies the creations of a deleted document that none of its deleters has seen.
@@ -37,8 +76,8 @@ impl Core {
         let Some(entry) = self.entry(batch, doc).filter(|_| self.is_deleted(batch, doc)) else {
             return;
         };
-        let witnesses = self.read(|index| index.witnesses(doc));
-        let mut seen = witnesses.values().filter_map(Witness::seen_by_deletion);
+        let deleters = self.deleters(batch, doc);
+        let mut seen = deleters.iter().filter_map(Witness::seen_by_deletion);
         if seen.any(|seen| entry.heads.iter().all(|head| seen.contains(head))) {
             return;
         }
@@ -46,11 +85,8 @@ impl Core {
         if entry.view.to_arc().fields.contains_key(keys::KEY) {
             self.writer = None;
         }
-        let Some((seen, next)) = self.read(|index| successor(index, doc)) else { return };
-        let changes = match self.store.load(doc, true) {
-            Ok(stored) => stored.apart_from(&seen),
-            Err(error) => return self.outage.note(&error),
-        };
+        let Some((seen, next)) = self.successor(batch, doc) else { return };
+        let changes = self.all_changes(batch, doc).unwrap_or_default().apart_from(&seen);
         if !changes.is_empty() {
             let first = batch.changes.len();
             self.receive_changes(batch, self.me, next, changes);
@@ -63,23 +99,22 @@ impl Core {
             }
         }
     }
-}
 
-/// Returns the first id after a deleted document that has no tombstone, and all creations that the deleters up to there have
-/// seen. Returns `None` if one of the documents was erased, or if its creations are unknown.
-fn successor(index: &Index, mut doc: DocId) -> Option<(BTreeSet<ChangeHash>, DocId)> {
-    let mut seen = BTreeSet::new();
-    while index.tombstones.contains_key(&doc) {
-        let mut deleters = index.witnesses(doc);
-        deleters.retain(|_, witness| witness.deletion.is_some());
-        let next = DocId { uuid: keys::next(doc.uuid), ..doc };
-        if deleters.is_empty() || index.must_erase(doc) || next == doc {
-            return None;
+    /// Returns the first id after a deleted document that has no tombstone, and all creations that the deleters up to there have
+    /// seen. Returns `None` if the creations of one of the documents are unknown.
+    fn successor(&self, batch: &Batch, mut doc: DocId) -> Option<(BTreeSet<ChangeHash>, DocId)> {
+        let mut seen = BTreeSet::new();
+        while self.is_deleted(batch, doc) {
+            let (deleters, next) =
+                (self.deleters(batch, doc), DocId { uuid: keys::next(doc.uuid), ..doc });
+            if deleters.is_empty() || next == doc {
+                return None;
+            }
+            for witness in deleters {
+                seen.extend(witness.creations?);
+            }
+            doc = next;
         }
-        for witness in deleters.into_values() {
-            seen.extend(witness.creations?);
-        }
-        doc = next;
+        Some((seen, doc))
     }
-    Some((seen, doc))
 }

@@ -27,7 +27,7 @@ pub(in crate::schema) fn arrange(
     let mut staying =
         ascending(unmoved.filter_map(|(at, (item, old))| Some((at, (old.as_ref()?, &item.id)))));
 
-    let structs = split(fields, name);
+    let structs = if removed.is_empty() { BTreeMap::new() } else { split(fields, name) };
     let gone = removed.keys().flat_map(|id| {
         keys_of(&structs, id).into_iter().chain([position_key(name, id), value_key(name, id)])
     });

@@ -155,12 +155,12 @@ impl<E: Entity> Edit<'_, E> {
         let document = OnceLock::new();
         let mut item = Edit::new(&document, Some(&view));
         if let Some(earlier) = self.intents.of_item(name, id) {
-            ItemEdit { values: item.puts, intents: item.intents } = earlier.clone();
+            ItemEdit { values: item.puts, intents: item.intents, .. } = earlier.clone();
             item.intents.may_be_stale = false;
         }
         write(&mut item)?;
         let Puts { values, forced, intents } = item.into_puts();
-        let edit = ItemEdit { values, intents };
+        let edit = ItemEdit { values, intents, ignores_runs: false };
         if !edit.is_empty() {
             self.forced.extend(forced.iter().map(|key| with_id(key, id)));
             self.intents.changed.insert(name);

@@ -31,6 +31,8 @@ pub(super) struct Segment {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::schema) struct Span<'a> {
     pub(in crate::schema) run: &'a str,
+    /// The stored form of the whole run.
+    pub(super) stored: &'a Scalar,
     /// Their offsets in the run.
     pub(super) bytes: Range<usize>,
     /// Their offsets in the string; empty if they are removed.
@@ -71,7 +73,8 @@ impl Segment {
             let text = text.and_then(|text| text.get(inside)).unwrap_or_default();
             let (shown, is_last) = (offset..offset + text.len(), bytes.end == self.bytes.end);
             offset = shown.end;
-            Some(Span { run: &self.run.id, bytes, shown, text, is_open: self.is_open && is_last })
+            let StoredRun { id: run, value: stored } = &*self.run;
+            Some(Span { run, stored, bytes, shown, text, is_open: self.is_open && is_last })
         })
     }
 
@@ -90,6 +93,11 @@ impl Segments {
     pub(super) fn new(all: &[Segment]) -> Self {
         let blocks = all.chunks(MAX_BLOCK / 2).enumerate();
         Self(blocks.map(|(number, part)| Block::new(BlockId(number), part)).collect())
+    }
+
+    /// Returns whether there is no character, and no removed one.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Returns the length of the string.

@@ -47,13 +47,17 @@ impl Sequence {
         Self { is_partial: order.is_partial, segments: order.segments(), ..Self::default() }
     }
 
-    /// Like [`Sequence::read`], for fields that differ from those of this sequence only in some keys.
+    /// Like [`Sequence::read`], for fields that differ from those of this sequence only in some keys. Any fields can follow a
+    /// sequence without runs.
     pub(in crate::schema) fn follow(
         self: &Arc<Self>,
         fields: &Fields,
         head: &str,
         changed: &ChangedKeys,
     ) -> Arc<Self> {
+        if self.segments.is_empty() {
+            return Arc::new(Self::read(fields, head));
+        }
         let id_in = |key: &'_ str| Some(Arc::from(key.strip_prefix(head)?.strip_prefix('/')?));
         let runs = changed.iter().filter_map(|key| {
             let id = id_in(key)?;
@@ -116,15 +120,15 @@ impl Sequence {
         Some(span.shown.end.min(span.shown.start + byte - span.bytes.start))
     }
 
-    /// Returns the anchor for `len` new bytes at an offset of the string, and whether they can continue that run of `writer`.
-    fn anchor(&self, offset: usize, len: usize, writer: &str) -> (Anchor<'_>, bool) {
+    /// Returns the anchor for `len` new bytes at an offset of the string, and the stored form of its run if `writer` can continue that.
+    fn anchor(&self, offset: usize, len: usize, writer: &str) -> (Anchor<'_>, Option<&Scalar>) {
         let Some(last) = offset.checked_sub(1) else {
-            return (before(self.segments.spans().next()), false);
+            return (before(self.segments.spans().next()), None);
         };
         let mut rest = self.segments.spans_from(last).peekable();
-        let Some(left) = rest.next() else { return (Anchor::Start, false) };
+        let Some(left) = rest.next() else { return (Anchor::Start, None) };
         if offset < left.shown.end {
-            return (Anchor::Before(left.run, left.bytes.start + offset - left.shown.start), false);
+            return (Anchor::Before(left.run, left.bytes.start + offset - left.shown.start), None);
         }
         let next = rest.peek().cloned();
         let can_grow = |span: &Span<'_>| {
@@ -133,28 +137,21 @@ impl Sequence {
         // After a correction, the writer continues behind the removed characters.
         let removed = rest.take_while(|span| span.shown.is_empty());
         match [left.clone()].into_iter().chain(removed).find(can_grow) {
-            Some(own) => (Anchor::After(own.run, own.bytes.end), true),
-            None if left.is_open => (Anchor::After(left.run, left.bytes.end), false),
-            None => (before(next), false),
+            Some(own) => (Anchor::After(own.run, own.bytes.end), Some(own.stored)),
+            None if left.is_open => (Anchor::After(left.run, left.bytes.end), None),
+            None => (before(next), None),
         }
     }
 
-    /// Returns the keys and values of the runs that these splices change or add. `fields` are those of this sequence.
-    pub(super) fn write(
-        &self,
-        fields: &Fields,
-        head: &str,
-        splices: &[Splice],
-        writer: &mut Writer,
-    ) -> Fields {
+    /// Returns the keys and values of the runs that these splices change or add.
+    pub(super) fn write(&self, head: &str, splices: &[Splice], writer: &mut Writer) -> Fields {
         let key = |id: &str| format!("{head}/{id}");
-        let stored =
-            |id: &str| fields.get(&key(id)).and_then(Run::read).unwrap_or(Run::new(Anchor::Start));
+        let read = |stored| Run::read(stored).unwrap_or(Run::new(Anchor::Start));
         let (mut changed, mut puts) = (BTreeMap::new(), Fields::new());
         for Splice { range, text } in splices {
             let spans = self.segments.spans_from(range.start);
             let touched = spans.take_while(|span| span.shown.start < range.end);
-            for Span { run: id, bytes, shown, .. } in
+            for Span { run: id, stored, bytes, shown, .. } in
                 touched.filter(|span| !span.shown.is_empty() && !range.is_empty())
             {
                 let inside = |offset: usize| {
@@ -162,13 +159,13 @@ impl Sequence {
                 };
                 changed
                     .entry(id)
-                    .or_insert_with(|| stored(id))
+                    .or_insert_with(|| read(stored))
                     .remove(&(inside(range.start)..inside(range.end)));
             }
             match self.anchor(range.start, text.len(), writer.id()) {
                 _ if text.is_empty() => {}
-                (Anchor::After(id, _), true) => {
-                    changed.entry(id).or_insert_with(|| stored(id)).push(text)
+                (Anchor::After(id, _), Some(stored)) => {
+                    changed.entry(id).or_insert_with(|| read(stored)).push(text)
                 }
                 (first, _) => {
                     let mut last: Option<(String, usize)> = None;

@@ -1,15 +1,18 @@
 //! Lists of structs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{change_once, check_assignments, content, edit_item, inspect_item, is_same, read_item};
+use super::{
+    change_once, check_assignments, content, edit_item, edit_stored, follow_item, inspect_item,
+    is_same, read_item,
+};
 use crate::schema::{
-    Edit, Entity, Field, Fields, Inspect, ItemId, Items, List, Members, MergeRule, Nested, Scalar,
-    Shape, Unstorable, Writer,
+    Changes, Edit, Entity, Field, Fields, Inspect, ItemId, Items, List, Members, MergeRule, Nested,
+    Scalar, Shape, Unstorable, Writer,
     counter::counter_of,
     inspect::take_all,
     intents::{ItemEdit, Wanted},
-    item_keys::split,
+    item_keys::{StoredItems, split, split_without_runs},
     knowledge::{Knowledge, Transfers},
     layout::{Form, Layout, Part},
     list::{guard, is_unchanged, keyed, positions, read_with, reset_items},
@@ -35,6 +38,14 @@ impl<E: Entity, S: Members> Shape<E> for List<E, Nested<S>> {
         read_with(fields, self.name, |id| read_item(self.name, items.get(id)))
     }
 
+    fn follow(&self, earlier: &Items<S>, fields: &Fields, changes: &Changes<'_>) -> Items<S> {
+        let items = split_without_runs(fields, self.name);
+        let earlier = BTreeMap::from_iter(earlier.stored().map(|(id, item)| (id.as_str(), item)));
+        read_with(fields, self.name, |id| {
+            follow_item(self.name, earlier.get(id).copied(), items.get(id), &changes.inside(id))
+        })
+    }
+
     fn write(
         &self,
         before: &Items<S>,
@@ -47,6 +58,8 @@ impl<E: Entity, S: Members> Shape<E> for List<E, Nested<S>> {
         };
         if !is_unchanged(before, &wanted) {
             change_once(edit, self.name)?;
+            let kept = wanted.iter().filter(|item| item.id.is_some()).count();
+            edit.intents.needs_runs |= kept < before.len() || after.fills(before);
             edit.intents.lists.insert(self.name, wanted);
             edit.intents.filled.extend(after.fills(before).then_some(self.name));
         }
@@ -62,23 +75,26 @@ fn by_key<E: Entity, S: Members>(
     after: &Items<S>,
     edit: &mut Edit<'_, E>,
 ) -> Result<Vec<Wanted>, Unstorable> {
-    let items = split(edit.fields(), name);
-    let same =
-        |id: &ItemId, old: &S, new: &S| is_same::<E, S>(name, items.get(id.as_str()), old, new);
+    let items = StoredItems::new(edit.fields(), name);
+    let same = |id: &ItemId, old: &S, new: &S| {
+        is_same::<E, S>(name, items.get(id.as_str(), false), old, new)
+    };
     let origins = keyed::origins(before, after, |item| item.scalar(member), same)
         .map_err(|why| Unstorable::new(name, why))?;
     let earlier = BTreeSet::from_iter(before.stored().map(|(id, _)| id.as_str()));
     let (mut removed, mut wanted) = (earlier.clone(), Vec::new());
     for ((slot, item), origin) in after.slots().zip(origins) {
         let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
-        let stored = id.inspect(|id| _ = removed.remove(id)).and_then(|id| items.get(id));
+        id.inspect(|id| _ = removed.remove(id));
         let is_in_place = slot.id.as_ref().is_some_and(|id| earlier.contains(id.as_str()));
         let may_be_stale = edit.intents.may_be_stale || !is_in_place;
-        let transfers = &mut edit.intents.transfers;
-        let members = edit_item::<E, S>(name, stored, old, item, may_be_stale, transfers)?;
+        let members = edit_stored(&items, id, (old, item), may_be_stale, edit)?;
         wanted.push(Wanted { id: id.map(str::to_owned), value: None, moved: slot.moved, members });
     }
-    if removed.iter().any(|id| inspect_item::<S>(name, items.get(id)) == Knowledge::Unreadable) {
+    if removed
+        .iter()
+        .any(|id| inspect_item::<S>(name, items.get(id, true)) == Knowledge::Unreadable)
+    {
         return Err(Unstorable::new(name, UNREADABLE));
     }
     Ok(wanted)
@@ -91,27 +107,35 @@ fn by_value<E: Entity, S: Members>(
     after: &Items<S>,
     edit: &mut Edit<'_, E>,
 ) -> Result<Vec<Wanted>, Unstorable> {
-    let (items, may_be_stale) = (split(edit.fields(), name), edit.intents.may_be_stale);
+    let (items, may_be_stale) = (StoredItems::new(edit.fields(), name), edit.intents.may_be_stale);
     let key = |item: &S| {
         let mut members = content::<E, S>(name, item).ok()?;
         members.retain(|key, _| !may_be_stale || counter_of(key).is_none());
         Some(members)
     };
-    let (origins, transfers) = (after.origins(before, key), &mut edit.intents.transfers);
-    let (mut wanted, mut judged, mut incomparable) = (Vec::new(), Vec::new(), Vec::new());
+    let (origins, mut wanted) = (after.origins(before, key), Vec::new());
     for ((slot, item), origin) in after.slots().zip(&origins) {
         let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
+        let members = edit_stored(&items, id, (old, item), may_be_stale, edit)?;
+        wanted.push(Wanted { id: id.map(str::to_owned), value: None, moved: slot.moved, members });
+    }
+    // A change of one item, among items that all stay in their places, can separate nothing.
+    let changed = wanted.iter().filter(|item| !item.members.is_empty()).count();
+    let is_in_place = after.slots().map(|(slot, _)| slot).eq(before.slots().map(|(slot, _)| slot));
+    if is_unchanged(before, &wanted) || (is_in_place && changed == 1) {
+        return Ok(wanted);
+    }
+    let (items, transfers) = (items.whole(), &mut edit.intents.transfers);
+    let (mut judged, mut incomparable) = (Vec::new(), Vec::new());
+    for (((slot, item), origin), Wanted { members, .. }) in after.slots().zip(&origins).zip(&wanted)
+    {
+        let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
         let stored = id.and_then(|id| items.get(id));
-        let members = edit_item::<E, S>(name, stored, old, item, may_be_stale, transfers)?;
         // An addition moves nothing, so the guards do not see it.
         let same = old.filter(|old| members.is_empty() || is_same::<E, S>(name, stored, old, item));
         judged.push((slot, same.unwrap_or(item)));
         let changed = old.filter(|old| same.is_none() && key(old).is_none());
         incomparable.extend(changed.map(|old| (stored, old, item)));
-        wanted.push(Wanted { id: id.map(str::to_owned), value: None, moved: slot.moved, members });
-    }
-    if is_unchanged(before, &wanted) {
-        return Ok(wanted);
     }
     check_swaps::<E, S>(name, &incomparable)?;
     let knowledge = |id: &str| inspect_item::<S>(name, items.get(id));

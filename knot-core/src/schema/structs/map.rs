@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{change_once, create_entry, edit_item, inspect_item, read_item};
+use super::{change_once, create_entry, edit_stored, follow_item, inspect_item, read_item};
 use crate::schema::{
-    Edit, Entity, Fields, Inspect, Map, MapKey, Members, MergeRule, Nested, Scalar, Shape,
-    Unstorable,
+    Changes, Edit, Entity, Fields, Inspect, Map, MapKey, Members, MergeRule, Nested, Scalar, Shape,
+    Unstorable, incarnation,
     inspect::{of_key, take_all},
-    item_keys::{current_id, keys_of, split},
+    item_keys::{StoredItems, current_id, keys_of, split, split_without_runs},
     knowledge::{Knowledge, UNREADABLE_ENTRY},
     layout::{self, Form, Layout, Part},
     shape::{UNORDERED_RULES, check_emptied, check_key},
@@ -29,6 +29,17 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
         inserted(entries(fields, self.name).filter_map(entry))
     }
 
+    fn follow(&self, earlier: &Self::Value, fields: &Fields, changes: &Changes<'_>) -> Self::Value {
+        let (name, items) = (self.name, split_without_runs(fields, self.name));
+        let entry = |(text, _): (&str, &Scalar)| {
+            let (id, key) = (current_id(fields, name, text)?, K::from_key(text)?);
+            let is_same = !incarnation::may_be_new(name, text, changes);
+            let earlier = earlier.get(&key).filter(|_| is_same);
+            Some((key, follow_item(name, earlier, items.get(id.as_str()), &changes.inside(&id))))
+        };
+        inserted(entries(fields, name).filter_map(entry))
+    }
+
     fn write(
         &self,
         before: &BTreeMap<K, S>,
@@ -39,16 +50,17 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
         if after.is_empty() && !before.is_empty() {
             check_emptied::<E, K>(fields, name)?;
         }
-        let (items, may_be_stale) = (split(fields, name), edit.intents.may_be_stale);
+        let (items, may_be_stale) = (StoredItems::new(fields, name), edit.intents.may_be_stale);
         let (mut puts, mut changed) = (Fields::new(), Vec::new());
         for key in before.keys().filter(|key| !after.contains_key(key)) {
             let entry = element_key(name, key);
             let Some(id) = current_id(fields, name, &key.to_key()) else { continue };
-            if inspect_item::<S>(name, items.get(id.as_str())) == Knowledge::Unreadable {
+            if inspect_item::<S>(name, items.get(&id, true)) == Knowledge::Unreadable {
                 return Err(Unstorable::new(entry, UNREADABLE_ENTRY));
             }
             edit.intents.removals.insert(entry.clone());
-            let gone = keys_of(&items, &id).into_iter().chain([entry]);
+            edit.intents.needs_runs = true;
+            let gone = keys_of(items.whole(), &id).into_iter().chain([entry]);
             puts.extend(gone.map(|key| (key, Scalar::Null)));
         }
         for (key, item) in after {
@@ -60,9 +72,8 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
                     current_id(fields, name, &text).ok_or_else(|| refused(UNREADABLE_ENTRY))?
                 }
             };
-            let (stored, old) = (items.get(id.as_str()), before.get(key));
-            let transfers = &mut edit.intents.transfers;
-            let members = edit_item::<E, S>(name, stored, old, item, may_be_stale, transfers)?;
+            let members =
+                edit_stored(&items, Some(&id), (before.get(key), item), may_be_stale, edit)?;
             if !members.is_empty() {
                 changed.push((id, members));
             }
@@ -76,6 +87,7 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
     }
 
     fn revoke(&self, key: &str, after: &Self::Value, edit: &mut Edit<'_, E>) {
+        edit.intents.needs_runs = true;
         edit.revoke_unless(self.name, key, |key| after.contains_key(key));
     }
 }

@@ -53,8 +53,7 @@ use crate::schema::runs::{Sequence, Splice, differences};
 ///   words once.
 /// - One edit inserts at most 8 MiB. Above 256 KiB, other nodes may see a part of it for a while.
 /// - A document keeps about 40 bytes each time somebody begins to type at another place, also after a removal.
-/// - A splice copies neither the text nor those places. Using the text as a `str` copies it once after each
-///   change. A text in an item of a list or a map is read in full after each change.
+/// - A splice copies neither the text nor those places. Using the text as a `str` copies it once after each change.
 #[derive(Clone, Default)]
 pub struct Text {
     stored: Arc<Sequence>,

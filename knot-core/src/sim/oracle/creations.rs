@@ -61,10 +61,7 @@ impl Oracle {
             let is_seen =
                 self.seen_by_deleters.range(later.clone()).any(|(_, seen)| seen.contains(number));
             // The witness of a deletion can be lost with its disk.
-            let is_beaten = disk
-                .tombstones
-                .range(later)
-                .any(|doc| self.erased.contains(doc) || !has_witness(doc));
+            let is_beaten = disk.tombstones.range(later).any(|doc| !has_witness(doc));
             if !is_shown && !is_seen && !is_beaten && keys::next(edit.doc.uuid) != edit.doc.uuid {
                 return Err(Failure::new(format!(
                     "edit {number} has created {}, and a deletion has dropped it unseen",

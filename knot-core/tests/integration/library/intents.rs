@@ -18,6 +18,7 @@ nested! {
         guests: Set<String> [RemovalWins],
         ports: Map<u16, String> [RemovalWins],
         owners: Map<String, Nested<Card>> [RemovalWins],
+        deputy: Field<Option<String>> [RemovalWins],
     }
 }
 nested! { struct Card { title: Field<String>, votes: Counter } }
@@ -63,12 +64,14 @@ fn grant(part: &mut Part) {
     part.guests.insert("guest".into());
     part.ports.insert(80, "guest".into());
     part.owners.entry("guest".into()).or_default();
+    part.deputy = Some("guest".to_owned()).into();
 }
 
 fn dismiss(part: &mut Part) {
     part.guests.remove("guest");
     part.ports.remove(&80);
     part.owners.remove("guest");
+    part.deputy = None.into();
 }
 
 #[tokio::test]
@@ -101,6 +104,7 @@ async fn a_removal_beats_a_grant_that_has_not_arrived() {
     assert_eq!(apart(&all, [grant, dismiss, |_| ()]).await, vec![Part::default(); 3]);
     for part in apart(&all, [grant, |_| (), |_| ()]).await {
         assert_eq!((part.guests.len(), part.ports.len(), part.owners.len()), (1, 1, 1));
+        assert_eq!(part.deputy.as_deref(), Some("guest"));
     }
     let both = |part: &mut Part| {
         part.guests.remove("other");

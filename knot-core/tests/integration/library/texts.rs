@@ -16,6 +16,11 @@ nested! {
     struct Comment { by: Field<String>, words: Text }
 }
 
+nested! {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Thread { listed: List<Nested<Comment>>, named: Map<u8, Nested<Comment>> }
+}
+
 entity! {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Note("note") {
@@ -24,6 +29,7 @@ entity! {
         pinned: Nested<Comment>,
         comments: List<Nested<Comment>> [Key(by)],
         drafts: Map<String, Nested<Comment>>,
+        threads: List<Nested<Thread>>,
     }
 }
 
@@ -42,12 +48,28 @@ async fn edit(replica: &Replica, change: impl FnOnce(&mut Note) + Send + 'static
 }
 
 /// Returns the texts at all kinds of places.
-fn texts(note: &mut Note) -> [&mut Text; 4] {
+fn texts(note: &mut Note) -> [&mut Text; 6] {
     if note.comments.is_empty() {
         note.comments.push(Comment::default());
     }
     let draft = note.drafts.entry("a/b".to_owned()).or_default();
-    [&mut note.body, &mut note.pinned.words, &mut note.comments[0].words, &mut draft.words]
+    if note.threads.is_empty() {
+        note.threads.push(Thread::default());
+    }
+    let Thread { listed, named } = &mut note.threads[0];
+    if listed.is_empty() {
+        listed.push(Comment::default());
+    }
+    let inner = [&mut listed[0], named.entry(1).or_default()];
+    let [listed, named] = inner.map(|comment| &mut comment.words);
+    [
+        &mut note.body,
+        &mut note.pinned.words,
+        &mut note.comments[0].words,
+        &mut draft.words,
+        listed,
+        named,
+    ]
 }
 
 async fn update_all(replica: &Replica, new: &'static str) {
@@ -57,7 +79,7 @@ async fn update_all(replica: &Replica, new: &'static str) {
 #[track_caller]
 fn assert_all(replica: &Replica, wanted: &str) {
     let note = note(replica);
-    assert_eq!(texts(&mut Note::clone(&note)).map(|text| text.to_string()), [wanted; 4]);
+    assert_eq!(texts(&mut Note::clone(&note)).map(|text| text.to_string()), [wanted; 6]);
     assert_eq!(note.conflicts().count(), 0);
 }
 
@@ -215,6 +237,14 @@ async fn a_state_that_follows_from_an_earlier_one_equals_a_whole_read() {
             }
         })
         .await;
+        if step % 13 == 12 {
+            edit(one, |note| (note.drafts, note.threads[0]) = Default::default()).await;
+            let is_left = |key: &String| key.starts_with("threads@.") && key.contains("@~");
+            assert!(
+                step > 12 || !note(one).fields().keys().any(is_left),
+                "a removal clears the runs"
+            );
+        }
         if step % 5 == 0 {
             exchange_all(&all).await;
         }

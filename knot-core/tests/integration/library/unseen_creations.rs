@@ -71,6 +71,20 @@ async fn a_creation_outlasts_the_deletions_of_other_documents_with_its_key() {
 }
 
 #[tokio::test]
+async fn a_creation_outlasts_the_erasure_of_another_document_with_its_key() {
+    let all @ [site, laptop] = &replicas();
+    write(laptop, "laptop ").await;
+    for _ in 0..2 {
+        write(site, "secret ").await;
+        site.all::<Note>().erase("notes").await.unwrap();
+    }
+    shows(all, &["laptop"]).await;
+    site.all::<Note>().erase("notes").await.unwrap();
+    shows(all, &[]).await;
+    assert!(all.iter().all(|replica| replica.all_deleted::<Note>().is_empty()));
+}
+
+#[tokio::test]
 async fn a_deletion_beats_edits_of_what_it_has_seen_and_seeds() {
     let all @ [site, laptop, seeder] = &replicas();
     write(laptop, "seen ").await;
@@ -93,6 +107,7 @@ fn no_schedule_drops_a_document_that_no_deleter_has_seen() {
         .with::<Note>()
         .operation("write", || Action::upsert("notes", typing("word ")))
         .operation("delete", || Action::delete_key::<Note>("notes"))
+        .operation("erase", || Action::erase::<Note>("notes"))
         .run(cases(30))
         .unwrap();
 }

@@ -13,3 +13,4 @@ pub mod secrets;
 pub mod spaces;
 pub mod templates;
 pub mod undo;
+pub mod unseen_creations;

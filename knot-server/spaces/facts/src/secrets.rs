@@ -98,7 +98,7 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
         .unwrap_or_default();
     let mut name = owner.map(User::author_name).unwrap_or_default();
     // Commits name the confined token in their author. That proves nothing, because a program can set another author.
-    if let Some(token) = space.confined_to {
+    if let Some(token) = *space.confined_to {
         let token = replica.name_of(token.into()).unwrap_or_else(|| "a confined token".to_owned());
         name = format!("{name} (via {token})");
     }

@@ -141,7 +141,7 @@ async fn a_server_that_has_missed_the_end_of_a_forward_or_a_consent_undeletes_ne
     }
     cluster.heal().await;
     let new = cluster.a.space(done["id"].as_str().unwrap());
-    assert_eq!((new.forwards.len(), new.consent), (0, None));
+    assert_eq!((new.forwards.len(), new.consent.is_none()), (0, true));
 }
 
 #[tokio::test]

@@ -1,10 +1,10 @@
 //! Variables and other secrets: setting, listing, sealing, and references from templates.
 
 use knot_core::{
-    model::{Space, Template, Variable},
+    model::{Group, Role, Space, Template, Variable},
     secrets::SecretLocation,
 };
-use knot_server_rules::templates::variables::unseen;
+use knot_server_rules::unseen_creations;
 use reqwest::StatusCode;
 use serde_json::json;
 
@@ -149,7 +149,9 @@ async fn a_deletion_beats_only_the_variable_that_it_has_seen() {
     let mut cluster = Cluster::start().await;
     let [at_a, at_b] = cluster.admins().await;
     let app = cluster.a.app.clone();
-    let _task = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(unseen::follow(app.clone())));
+    let _task = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(unseen_creations::follow(
+        app.clone(),
+    )));
     at_a.put("/variables/seen", json!({"value": "old"})).await.ok();
     wait_until(&cluster.b.app.replica, || cluster.b.app.replica.list::<Variable>().len() == 1)
         .await;
@@ -173,9 +175,37 @@ async fn a_deletion_beats_only_the_variable_that_it_has_seen() {
 
     assert_eq!(at_a.delete("/variables/token").await.status, StatusCode::NO_CONTENT);
     let again = named("again").unwrap();
-    for deleted in app.replica.all_deleted() {
-        unseen::keep(&app, &deleted).await.unwrap();
+    for deleted in app.replica.all_deleted::<Variable>() {
+        unseen_creations::keep(&app, &deleted).await.unwrap();
     }
     let left = app.replica.list::<Variable>();
     assert_eq!(Vec::from_iter(left.iter().map(|one| one.heads())), [again.heads()]);
+}
+
+#[tokio::test]
+async fn a_deletion_beats_only_the_group_or_role_that_it_has_seen() {
+    let mut cluster = Cluster::start().await;
+    let [at_a, at_b] = cluster.admins().await;
+    let app = cluster.a.app.clone();
+    let _task = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(unseen_creations::follow(
+        app.clone(),
+    )));
+    cluster.a.create_user("anna").await;
+    cluster.partition().await;
+    for (admin, permission) in [(&at_a, "users"), (&at_b, "templates")] {
+        admin.post("/groups", json!({"name": "team"})).await.ok();
+        admin.put("/roles/helper", json!({"permissions": [permission]})).await.ok();
+    }
+    at_a.patch("/users/anna", json!({"roles": ["helper"]})).await.ok();
+    at_b.put("/groups/team/members/anna", json!({})).await.ok();
+    at_a.delete("/groups/team").await.ok();
+    at_a.delete("/roles/helper").await.ok();
+    cluster.heal().await;
+
+    let (groups, roles) = (|| app.replica.list::<Group>(), || app.replica.list::<Role>());
+    wait_until(&app.replica, || groups().len() == 1 && roles().len() == 1).await;
+    assert_eq!(groups()[0].members.len(), 1);
+    assert_eq!(Vec::from_iter(&roles()[0].permissions), ["templates"]);
+    let anna = at_a.get("/users/anna").await.ok();
+    assert_eq!(anna["roles"], json!([]), "she had the deleted role");
 }

@@ -92,7 +92,7 @@ impl Known {
     }
 
     /// Returns the grants that nothing has ended. An end beats a concurrent grant, unless its own side has granted the same
-    /// again, or the grant is for a later life of the space. Only a grant without any concurrent deed must work.
+    /// again, or the grant is for a later life or owner of the space. Only a grant without any concurrent deed must work.
     pub(super) fn grants(
         &self,
         mood: Mood,
@@ -106,6 +106,11 @@ impl Known {
             true => {
                 !ends(other, grant)
                     || other.life < grant.life
+                    || self.of(subject).any(|gift| {
+                        matches!(gift.deed.verb, Verb::Give(_))
+                            && gift.is_concurrent(other)
+                            && gift.precedes(grant)
+                    })
                     || all.iter().any(|again| {
                         again.deed.via == other.deed.via
                             && again.partition == other.partition

@@ -38,7 +38,7 @@ pub(crate) fn narrow_at_correction(edit: &mut Edit<'_, Space>, reference: Option
     if let Some(consent) = &mut consent {
         consent.clone_only |= reference.is_some_and(repository::is_foreign);
     }
-    if consent != edit.consent {
+    if consent != *edit.consent {
         edit.set(Space::consent, consent);
     }
 }
@@ -126,7 +126,7 @@ pub fn show(app: &App, caller: &Caller, space: &Space) -> SpaceConsent {
     }
     let url = space.repository.as_ref().and_then(|one| Url::parse(&one.url).ok());
     let mut secrets = in_scope(&app.replica, space.owner(), space.template, url.as_ref());
-    let without = Space { consent: None, ..space.clone() };
+    let without = Space { consent: None.into(), ..space.clone() };
     secrets.retain(|secret| Reach::of(&app.replica, &without, secret) != Reach::Always);
     let is_withheld = |secret: &Doc<Secret>| awaits_trust(&app.replica, space, secret);
     if state == ConsentState::Given && secrets.iter().any(is_withheld) {

@@ -109,7 +109,7 @@ pub(super) async fn create_with(
     }
     let confined_to = caller.confinement.as_ref().map(|confinement| confinement.token.id());
     let creator = confined_to.map_or(caller.user.uuid(), Id::uuid);
-    let confined_to = confined_to.or(origin.and_then(|origin| origin.confined_to));
+    let confined_to = confined_to.or(origin.and_then(|origin| *origin.confined_to));
     let key = key.map(|key| Id::from_natural_key(&[b"space", creator.as_bytes(), key]));
     let named =
         asked.as_ref().and_then(|asked| asked.template.as_deref()).unwrap_or(&wanted.template);

@@ -1,7 +1,5 @@
 //! The rules for variables: values that admins set for all templates.
 
-pub mod unseen;
-
 use std::collections::BTreeSet;
 
 use knot_api::{MAX_VARIABLE_LEN, SetVariable};

@@ -91,7 +91,7 @@ pub struct Pushed {
 impl Line {
     /// Returns a line with only a new id, the owner and the token; `None` if the space is not confined.
     pub fn about(replica: &Replica, space: &Space) -> Option<Self> {
-        let token = space.confined_to?;
+        let token = (*space.confined_to)?;
         let token = replica.name_of(token.into()).unwrap_or_else(|| token.to_string());
         Some(Self { id: Uuid::new_v4(), owner: space.owner(), token, ..Self::default() })
     }

@@ -90,7 +90,7 @@ pub async fn end_grants(replica: &Replica, id: Id<Space>) -> Result<(), EditErro
     let Some(space) = replica.get(id) else { return Ok(()) };
     let owner = space.owner();
     let takeovers = replica.get(owner).map_or(0, |owner| owner.takeover_count());
-    let lapsed = space.consent.clone().filter(|_| has_lapsed_consent(replica, &space));
+    let lapsed = space.valid_consent().filter(|_| has_lapsed_consent(replica, &space)).cloned();
     let reset = space.shared_with().filter(|guest| is_reset_since_share(replica, &space, *guest));
     let reset = Vec::from_iter(reset.filter_map(|guest| replica.get(guest)));
     if !has_ended_consent(&space)

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     fn space(user: u128, token: Option<u128>) -> Space {
-        let confined_to = token.map(|n| Id::from_uuid(Uuid::from_u128(n)));
+        let confined_to = token.map(|n| Id::from_uuid(Uuid::from_u128(n))).into();
         let mut space = Space { confined_to, ..Space::default() };
         space.ownership.user = Id::from_uuid(Uuid::from_u128(user));
         space

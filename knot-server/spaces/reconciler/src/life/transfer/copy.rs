@@ -113,7 +113,7 @@ fn undeleted() -> AttemptError {
 }
 
 fn lost_right(space: &Space) -> AttemptError {
-    let why = match space.confined_to {
+    let why = match *space.confined_to {
         Some(_) => "the original no longer belongs to the same confined token",
         None => "the original has another owner",
     };

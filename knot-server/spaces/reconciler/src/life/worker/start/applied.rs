@@ -69,7 +69,7 @@ mod tests {
         let settings =
             Template { image: "a.example/dev".to_owned(), privileged: true, ..Template::default() };
         let applied = Template {
-            everybody: Some(true),
+            everybody: Some(true).into(),
             groups: [Default::default()].into(),
             repositories: ["git.example".to_owned()].into(),
             registry_user: "anna".to_owned(),
