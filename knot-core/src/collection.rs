@@ -241,7 +241,7 @@ impl<E: Editable> Collection<E> {
     /// documents of its natural key that this node knows of, however you name the document.
     ///
     /// `erase` returns once this node has overwritten the rows. Each member and observer does the
-    /// same when it learns of the erasure, and drops concurrent edits. Like an edit, an erasure is
+    /// same when it learns of the erasure, and drops concurrent edits of that document. Like an edit, an erasure is
     /// lost with its only disk, unless you wait with `durable_on`. A type's retention period
     /// ends up to a minute late, and counts only on nodes that declare the type.
     ///

@@ -279,7 +279,7 @@ impl Core {
         batch.tombstones = std::mem::take(&mut self.in_doubt);
         let changed = self.settle_deleted(now, &mut batch, &mut effects);
         self.show_unread(&mut batch);
-        changed.into_iter().for_each(|doc| self.keep_unseen_creations(&mut batch, doc));
+        changed.into_iter().for_each(|doc| _ = self.keep_unseen_creations(&mut batch, doc));
         let only_time = inputs.iter().all(|input| matches!(input, Input::Tick(_)));
         let idle = self.lull.note(now, only_time);
         let mut others = Vec::new();

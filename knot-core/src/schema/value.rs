@@ -351,11 +351,14 @@ pub(crate) fn entries<'a>(
     fields: &'a Fields,
     name: &str,
 ) -> impl Iterator<Item = (&'a str, &'a Scalar)> {
-    let from_name = fields.range::<str, _>((Bound::Included(name), Bound::Unbounded));
-    from_name
-        .map_while(move |(key, value)| Some((key.strip_prefix(name)?, value)))
-        .skip_while(|(rest, _)| *rest < "/")
-        .map_while(|(rest, value)| Some((rest.strip_prefix('/')?, value)))
+    let from = |first: &str| fields.range::<str, _>((Bound::Included(first), Bound::Unbounded));
+    let mut rest = from(name);
+    // Most reads save the string. All members of a list's items come before its positions.
+    if rest.clone().next().and_then(|(key, _)| key.strip_prefix(name)).is_some_and(|own| own < "/")
+    {
+        rest = from(&format!("{name}/"));
+    }
+    rest.map_while(move |(key, value)| Some((key.strip_prefix(name)?.strip_prefix('/')?, value)))
 }
 
 impl Plain {

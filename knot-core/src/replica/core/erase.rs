@@ -10,7 +10,8 @@ impl Core {
     /// Withdraws this server's records about these documents.
     pub(super) fn purge_erased(&mut self, batch: &mut Batch) {
         let mut requested = mem::take(&mut self.erasing);
-        requested.extend(&batch.erasures);
+        let own = mem::take(&mut batch.erasures);
+        requested.extend(&own);
         requested.retain(|doc| self.is_deleted(batch, *doc));
         for doc in &requested {
             if !self.read(|index| index.has_erasure(*doc))
@@ -42,7 +43,11 @@ impl Core {
         if !erased.is_empty() {
             self.store.stage_erasure();
         }
-        erased.iter().for_each(|doc| self.keep_unseen_creations(batch, *doc));
+        // A document that cannot be read now may have an unseen creation. Only a caller's erasure cannot wait.
+        let must_wait =
+            |doc: &DocId| self.keep_unseen_creations(batch, *doc).is_err() && !own.contains(doc);
+        let waiting = Vec::from_iter(erased.extract_if(.., must_wait));
+        self.erasing.extend(waiting);
         batch.purges.extend(erased);
     }
 

@@ -16,6 +16,7 @@ use crate::{
     id::{ChangeHash, DocId, ServerId},
     record::Record,
     replica::{keys, witness::Witness},
+    store,
     sync::Message,
 };
 
@@ -24,16 +25,15 @@ impl Core {
     pub(super) fn creations(&mut self, batch: &Batch, doc: DocId) -> Option<Vec<ChangeHash>> {
         let has_key = self.entry(batch, doc)?.view.to_arc().fields.contains_key(keys::KEY);
         let stored = (has_key && keys::is_derived(doc.uuid)).then(|| self.all_changes(batch, doc));
-        Some(stored??.creations())
+        Some(stored?.ok()?.creations())
     }
 
     /// Returns the stored changes of a document, and those of the batch.
-    fn all_changes(&mut self, batch: &Batch, doc: DocId) -> Option<Stored> {
-        let mut stored =
-            self.store.load(doc, true).inspect_err(|error| self.outage.note(error)).ok()?;
+    fn all_changes(&mut self, batch: &Batch, doc: DocId) -> Result<Stored, store::Error> {
+        let mut stored = self.store.load(doc, true).inspect_err(|error| self.outage.note(error))?;
         let unstored = batch.changes.iter().filter(|(other, _)| *other == doc);
         stored.changes.extend(unstored.map(|(_, held)| StoredChange::from(held)));
-        Some(stored)
+        Ok(stored)
     }
 
     /// Returns the witnesses of the servers that have deleted a document.
@@ -69,24 +69,28 @@ impl Core {
     }
 
     /// Copies the creations of a deleted document that none of its deleters has seen.
-    pub(super) fn keep_unseen_creations(&mut self, batch: &mut Batch, doc: DocId) {
+    pub(super) fn keep_unseen_creations(
+        &mut self,
+        batch: &mut Batch,
+        doc: DocId,
+    ) -> Result<(), store::Error> {
         if !keys::is_derived(doc.uuid) || self.shown.mirror.load(Relaxed) {
-            return;
+            return Ok(());
         }
         let Some(entry) = self.entry(batch, doc).filter(|_| self.is_deleted(batch, doc)) else {
-            return;
+            return Ok(());
         };
         let deleters = self.deleters(batch, doc);
         let mut seen = deleters.iter().filter_map(Witness::seen_by_deletion);
         if seen.any(|seen| entry.heads.iter().all(|head| seen.contains(head))) {
-            return;
+            return Ok(());
         }
         // The writer may have totals and runs in changes that reach the next document only later.
         if entry.view.to_arc().fields.contains_key(keys::KEY) {
             self.writer = None;
         }
-        let Some((seen, next)) = self.successor(batch, doc) else { return };
-        let changes = self.all_changes(batch, doc).unwrap_or_default().apart_from(&seen);
+        let Some((seen, next)) = self.successor(batch, doc) else { return Ok(()) };
+        let changes = self.all_changes(batch, doc)?.apart_from(&seen);
         if !changes.is_empty() {
             let first = batch.changes.len();
             self.receive_changes(batch, self.me, next, changes);
@@ -98,6 +102,7 @@ impl Core {
                 self.unsettled.note(doc);
             }
         }
+        Ok(())
     }
 
     /// Returns the first id after a deleted document that has no tombstone, and all creations that the deleters up to there have

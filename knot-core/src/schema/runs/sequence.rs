@@ -47,17 +47,14 @@ impl Sequence {
         Self { is_partial: order.is_partial, segments: order.segments(), ..Self::default() }
     }
 
-    /// Like [`Sequence::read`], for fields that differ from those of this sequence only in some keys. Any fields can follow a
-    /// sequence without runs.
+    /// Like [`Sequence::read`], for fields that differ from those of this sequence only in some keys. Any fields can follow the
+    /// default.
     pub(in crate::schema) fn follow(
         self: &Arc<Self>,
         fields: &Fields,
         head: &str,
         changed: &ChangedKeys,
     ) -> Arc<Self> {
-        if self.segments.is_empty() {
-            return Arc::new(Self::read(fields, head));
-        }
         let id_in = |key: &'_ str| Some(Arc::from(key.strip_prefix(head)?.strip_prefix('/')?));
         let runs = changed.iter().filter_map(|key| {
             let id = id_in(key)?;
@@ -67,7 +64,7 @@ impl Sequence {
             }))
         });
         let runs = Vec::from_iter(runs);
-        if runs.is_empty() {
+        if runs.is_empty() && !self.segments.is_empty() {
             return Arc::clone(self);
         }
         let tree = self.tree.lock().take();

@@ -85,7 +85,9 @@ fn by_key<E: Entity, S: Members>(
     let (mut removed, mut wanted) = (earlier.clone(), Vec::new());
     for ((slot, item), origin) in after.slots().zip(origins) {
         let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
-        id.inspect(|id| _ = removed.remove(id));
+        if let Some(id) = id {
+            removed.remove(id);
+        }
         let is_in_place = slot.id.as_ref().is_some_and(|id| earlier.contains(id.as_str()));
         let may_be_stale = edit.intents.may_be_stale || !is_in_place;
         let members = edit_stored(&items, id, (old, item), may_be_stale, edit)?;
