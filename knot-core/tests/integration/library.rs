@@ -7,6 +7,7 @@ mod cold;
 mod completeness;
 mod declarations;
 mod edits;
+mod erased_texts;
 mod erasure;
 mod faults;
 mod fields;

@@ -23,7 +23,7 @@ use crate::{reserved, secrets::Holder};
 pub enum Obstacle {
     /// The space has something that is reserved for the users of its template. The text completes "the space …".
     Reserved(&'static str),
-    /// The space [awaits a restart](awaits_restart).
+    /// The space [awaits a restart](awaits_restart), or still has what its template has reserved at its start.
     EarlierStart,
     /// The space [runs for a former owner](runs_for_former_owner).
     FormerOwner,
@@ -37,7 +37,7 @@ impl Obstacle {
                 "the space's template is not for you: ask an admin for one of its groups"
             }
             Self::EarlierStart => {
-                "the space still has its owner's secrets, network or old files, so guests must wait: restart it"
+                "the space still has secrets, a network or old files that are not for this guest: restart it"
             }
             Self::FormerOwner => {
                 "the space still runs for its former owner: try again once its home has restarted it"
@@ -117,7 +117,11 @@ pub fn obstacle(replica: &Replica, space: &Doc<Space>, guest: Id<User>) -> Optio
         let status = status.unwrap_or_default();
         // A peer may relay to a generation whose record has not arrived here.
         let has_unknown_start = || newest_agent(replica, space) > Some(status.generation);
-        let must_wait = awaits_restart(space, &status) || (space.is_apart() && has_unknown_start());
+        let template = replica.get(space.template).or_else(|| replica.deleted(space.template));
+        let is_outsider = template.is_some_and(|one| !may_use_template(replica, guest, &one));
+        let must_wait = awaits_restart(space, &status)
+            || (is_outsider && status.audience.has_reserved && may_run(&status))
+            || ((is_outsider || space.is_apart()) && has_unknown_start());
         must_wait.then_some(Obstacle::EarlierStart)
     })
 }
@@ -164,13 +168,22 @@ pub fn reserved_against(replica: &Replica, space: &Space, user: Id<User>) -> Opt
     if may_use_template(replica, user, &template) {
         return None;
     }
-    let power = reserved::of(&template).first().copied();
-    power.or_else(|| has_secrets(replica, &template).then_some("gets secrets from its template"))
+    reserved_in(replica, template.id(), &template)
 }
 
-fn has_secrets(replica: &Replica, template: &Doc<Template>) -> bool {
+/// Returns what a revision of a template gives only to its users. The text completes "the space …".
+pub fn reserved_in(
+    replica: &Replica,
+    id: Id<Template>,
+    template: &Template,
+) -> Option<&'static str> {
+    let power = reserved::of(template).first().copied();
+    power.or_else(|| has_secrets(replica, id, template).then_some("gets secrets from its template"))
+}
+
+fn has_secrets(replica: &Replica, id: Id<Template>, template: &Template) -> bool {
     let named = render::variables(template);
     let is_secret = |one: &Doc<Variable>| one.secret.is_some() && named.contains_key(&one.name);
-    !Holder::Template(template.id()).secrets(replica).is_empty()
+    !Holder::Template(id).secrets(replica).is_empty()
         || replica.list::<Variable>().iter().any(is_secret)
 }

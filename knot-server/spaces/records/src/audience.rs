@@ -24,6 +24,9 @@ pub struct Audience {
     /// Whether the generation has mounted previous changes or unused volumes, which are not for guests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_old_files: bool,
+    /// Whether it has got secrets or powers that are only for the users of its template. The template may lack them by now.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_reserved: bool,
 }
 
 impl Audience {

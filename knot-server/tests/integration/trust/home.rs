@@ -113,7 +113,7 @@ impl Home {
                 owner: Some(space.owner()),
                 guests: guests::present(replica, space),
                 earlier_shares: space.share_numbers.clone(),
-                has_old_files: false,
+                ..Audience::default()
             },
             ..SpaceStatus::default()
         };

@@ -214,8 +214,12 @@ impl Things {
         if let Some(origin) = origin {
             let is_own = self.model(deed.via, Mood::May).owner(origin) == creator;
             space.is_confined = self.spaces[origin].is_confined;
-            space.began_trusted =
-                MOODS.map(|mood| is_own && self.model(deed.via, mood).is_trusted(origin));
+            let [may, must] = MOODS.map(|mood| self.model(deed.via, mood));
+            let has_guest = |model: &Model<'_>| {
+                Who::USERS.into_iter().any(|one| !model.shares(origin, one).is_empty())
+            };
+            space.began_trusted = [(&may, &must), (&must, &may)]
+                .map(|(model, other)| is_own && model.is_trusted(origin) && !has_guest(other));
             space.parameter = self.parameter(deed.via, origin).filter(|_| is_own);
         }
         self.spaces.push(space);

@@ -11,7 +11,7 @@ use knot_core::{
     names::Purpose,
     replica::{Batch, Committed, Doc},
 };
-use knot_facts::{expiry, guests, resolved_template};
+use knot_facts::{expiry, resolved_template};
 use knot_input::repository::Url;
 use knot_records::SpaceStatus;
 use knot_server_monitoring::activity::notes::note_document;
@@ -191,9 +191,9 @@ pub(super) async fn create_with(
     if let Some(zone) = &wanted.time_zone {
         time_zone::adopt(app, caller, zone, &mut batch);
     }
-    // Distrust follows the files.
+    // Distrust follows the files. A consent to guests is only for the original.
     let had_guests = origin.is_some_and(|one| {
-        one.is_apart() || one.is_shared_with(owner) || guests::has_lapsed_consent(&app.replica, one)
+        one.is_apart() || one.valid_consent().is_some_and(|consent| !consent.shared_with.is_empty())
     });
     let is_restored = origin.is_some_and(|one| super::before_share::has_unseen_restore(app, one));
     let (repository, origin) = (source.as_ref().map(Source::stored), origin.map(Doc::id));

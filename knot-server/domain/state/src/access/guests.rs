@@ -25,7 +25,7 @@ pub(super) fn refusal(obstacle: Obstacle, name: &str) -> Problem {
             "{name} {what}, and you may not use its template: ask an admin for one of the template's groups"
         ),
         Obstacle::EarlierStart => format!(
-            "{name} has started with its owner's secrets, network or old files, so you can enter it only after its next start: \
+            "{name} has started with secrets, a network or old files that are not for you, so you can enter it only after its next start: \
              ask its owner, or end its programs with `knot space restart {name}`"
         ),
         Obstacle::FormerOwner => format!(

@@ -1,6 +1,7 @@
 //! The shares, offers and shared ports of a space that do not count now. They may count again, so its owner must see them.
 
 use knot_core::model::{Grant, PortGuest, Space};
+use knot_facts::guests::is_former_guest;
 use knot_server_state::{
     access::{grants_hold, is_upheld, lookup::user_name},
     app::App,
@@ -10,7 +11,19 @@ use knot_server_state::{
 pub(super) fn of(app: &App, space: &Space) -> Vec<String> {
     let rests =
         |grant: &Grant| !is_upheld(&app.replica, space, *grant) && grants_hold(&app.replica, space);
-    space.grants().into_iter().filter(rests).map(|grant| describe(app, space, grant)).collect()
+    let sentence = |grant| match grant {
+        _ if rests(&grant) => Some(describe(app, space, grant)),
+        Grant::Share(guest)
+            if grants_hold(&app.replica, space) && is_former_guest(&app.replica, space, guest) =>
+        {
+            Some(format!(
+                "the share with {} does not count while that user has no access; end it before you consent",
+                user_name(app, guest)
+            ))
+        }
+        _ => None,
+    };
+    space.grants().into_iter().filter_map(sentence).collect()
 }
 
 fn describe(app: &App, space: &Space, grant: Grant) -> String {

@@ -97,6 +97,7 @@ fn change(status: &mut SpaceStatus, event: Event, now: Timestamp) {
         Event::SetUp(workspace) => status.workspace = workspace,
         Event::Equipped { fits_guests } => status.fits_guests = fits_guests,
         Event::OldFilesMounted => status.audience.has_old_files = true,
+        Event::ReservedGiven => status.audience.has_reserved = true,
         Event::GuestsAdded(guests) => status.audience.guests.extend(guests),
         Event::Provisioned { platform, volumes, startup_timeout, basis } => {
             enter(status, ObservedState::Starting);

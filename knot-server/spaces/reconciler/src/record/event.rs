@@ -29,6 +29,8 @@ pub(crate) enum Event {
     Equipped { fits_guests: bool },
     /// The generation is about to get previous changes or unused volumes.
     OldFilesMounted,
+    /// The generation is about to get secrets or powers that are only for the users of its template.
+    ReservedGiven,
     /// These users have become guests while the generation runs.
     GuestsAdded(BTreeSet<Id<User>>),
     /// The instance runs, with the volumes that are named after this placement.
@@ -111,6 +113,7 @@ impl Event {
                 | Self::SetUp(_)
                 | Self::Equipped { .. }
                 | Self::OldFilesMounted
+                | Self::ReservedGiven
                 | Self::GuestsAdded(_)
                 | Self::Adopted(..)
                 | Self::Recovered(_)

@@ -115,6 +115,8 @@ async fn the_consent_ends_with_the_right_of_a_guest_whom_it_names() {
         wait_until(&server.replica, || server.space(&app).is_apart()).await;
 
         if !["delete", "reset"].contains(&end) {
+            let resting = anna.get("/spaces/app").await.ok()["resting"].to_string();
+            assert!(resting.contains("the share with bert does not count"), "{end}: {resting}");
             let refused = anna.put(consent, json!({})).await;
             assert!(
                 refused.text.contains("`knot space unshare app bert`"),

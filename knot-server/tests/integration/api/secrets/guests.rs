@@ -15,7 +15,7 @@ use knot_records::{Audience, SpaceStatus};
 use knot_server_rules::secrets::ssh_agent;
 use serde_json::{Value, json};
 
-use super::{APP, anna_with_secrets, create};
+use super::{APP, TEMPLATE, anna_with_secrets, create};
 use crate::api::{
     command::knot,
     fixture::{Client, Cluster, Server, start_server, wait_until},
@@ -46,6 +46,23 @@ async fn refusal(user: &Client) -> Option<String> {
 
 fn is_own_principal(server: &Server, space: &str) -> bool {
     server.space(space).is_apart()
+}
+
+#[tokio::test]
+async fn a_guest_enters_no_instance_with_a_secret_that_its_template_has_lost() {
+    let server = start_server().await;
+    let (anna, root) = (anna_with_secrets(&server).await, server.root().await);
+    let (bert, app) = (server.create_user("bert").await, create(&anna, "app", Value::Null).await);
+    anna.post("/spaces/app/shares", json!({"user": "bert"})).await.ok();
+    anna.put("/spaces/app/consent", json!({})).await.ok();
+    root.post("/groups", json!({"name": "team"})).await.ok();
+    root.put("/groups/team/members/anna", json!({})).await.ok();
+    root.apply(&format!("{TEMPLATE}groups: [team]\n")).await.ok();
+    for has_reserved in [true, false] {
+        let audience = Audience { has_reserved, ..Audience::default() };
+        report_audience(&server, &app, ObservedState::Running, audience).await;
+        assert_eq!(refusal(&bert).await.is_some(), has_reserved);
+    }
 }
 
 #[tokio::test]

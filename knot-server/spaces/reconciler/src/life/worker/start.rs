@@ -93,7 +93,7 @@ impl<'a> Attempt<'a> {
                 owner: Some(self.space.owner()),
                 guests: guests::present(replica, self.space),
                 earlier_shares: self.space.share_numbers.clone(),
-                has_old_files: false,
+                ..Audience::default()
             },
         })
     }
@@ -140,6 +140,7 @@ impl Worker {
         transfer::restore(&self.context, space).await.map_err(of_files)?;
         let settled = parameters::settle(&self.context.replica, space).await?;
         given_secrets::remember(&self.context, &settled, template, generation)?;
+        self.note_reserved(template).await?;
         let template = self.resolve(&settled, template, generation).await.map_err(of_template)?;
         let mut spec = self.spec(space, &template, generation, &attempt.key).await;
         let driver = self.driver(&template.platform).map_err(of_template)?;
@@ -166,6 +167,16 @@ impl Worker {
             return Ok(());
         }
         self.record(Event::Equipped { fits_guests }).await
+    }
+
+    /// Records that the generation gets what only the users of its template may have.
+    async fn note_reserved(&self, template: &ResolvedTemplate) -> Result<(), EditError> {
+        let replica = &self.context.replica;
+        let is_due = || guests::reserved_in(replica, template.id, template).is_some();
+        if self.status().audience.has_reserved || !is_due() {
+            return Ok(());
+        }
+        self.record(Event::ReservedGiven).await
     }
 
     /// Lets a retry wait for its turn. Returns whether the attempt is still wanted.

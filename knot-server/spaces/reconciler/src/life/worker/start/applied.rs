@@ -35,6 +35,7 @@ impl Worker {
         let template = ResolvedTemplate::new(revision.template, with_rights_of(applied, &now));
         let settled = parameters::settle(replica, space).await?;
         given_secrets::remember(&self.context, &settled, &template, generation)?;
+        self.note_reserved(&template).await?;
         if !(space.is_apart() && settled.is_apart()) {
             self.note_equipment(false).await?;
         }
