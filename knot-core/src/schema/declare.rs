@@ -150,7 +150,7 @@ macro_rules! __declare {
         let rule = $crate::schema::MergeRule::$rule;
         assert!($crate::schema::checks::allows::<$crate::schema::checks::Outer, _>(&$value, rule), "{}", concat!(
             "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
-            "`: its type has no stored order, is no option that could be removed, or merges by a rule of its own"
+            "`: its type has no stored order, is not an `Option`, or merges by a rule of its own"
         ));
     };
 

@@ -95,7 +95,7 @@ impl Segments {
         Self(blocks.map(|(number, part)| Block::new(BlockId(number), part)).collect())
     }
 
-    /// Returns whether there is no character, and no removed one.
+    /// Returns whether the text has never had a character.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -74,8 +74,7 @@ impl Departure {
     }
 }
 
-/// Returns whether a user is known to have no right as a guest of a space. What the user has started there as a guest
-/// must then end.
+/// Returns whether a user is known to have no right as a guest of a space. The user's programs there must then end.
 pub fn is_former_guest(replica: &Replica, space: &Space, guest: Id<User>) -> bool {
     let is_barred = || match replica.get(guest) {
         Some(user) => {

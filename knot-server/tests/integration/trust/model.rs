@@ -94,7 +94,7 @@ impl Model<'_> {
         self.shares(space, guest).iter().any(|share| share.precedes(consent))
     }
 
-    /// A guest who has lost his right may have left a program behind. So the consent that has named him ends for good.
+    /// A guest who has lost his right may have left a program behind. So the consent that has named him ends permanently.
     fn ends_consent(&self, space: usize, guest: Who, consent: &Event) -> bool {
         let was_guest = match self.mood {
             Mood::May => self.names(space, guest, consent),

@@ -49,7 +49,7 @@ pub async fn remove_ended_consents(replica: Replica) {
     }
 }
 
-/// Returns the spaces of which a user is the owner or a guest, if the account was ever taken over.
+/// Returns a user's own spaces and those shared with the user, if the account was ever taken over.
 fn of_reset_user(replica: &Replica, user: Id<User>) -> Vec<Doc<Space>> {
     match replica.get(user).is_some_and(|user| user.takeover_count() > 0) {
         true => [Among::Owner(user).list(replica), Among::SharedWith(user).list(replica)].concat(),
