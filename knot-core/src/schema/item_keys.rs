@@ -8,10 +8,17 @@
 
 use std::{cell::OnceCell, collections::BTreeMap, iter::successors};
 
-use super::{Fields, Scalar, incarnation, runs::is_run};
+use super::{Fields, Scalar, incarnation};
 
 /// Separates the name of a list or a map from that of a member. No declared key contains it.
 const MEMBER: &str = "@.";
+/// Follows the name of a text in its keys.
+pub(crate) const TEXT_MARK: &str = "@~";
+
+/// Returns whether a key holds a run of a text.
+pub(crate) fn is_run(key: &str) -> bool {
+    key.split_once('/').is_some_and(|(head, _)| head.ends_with(TEXT_MARK))
+}
 
 /// Returns the members of each item of the list or map `name`, by its id. Their keys lack the id.
 pub(crate) fn split<'a>(fields: &'a Fields, name: &str) -> BTreeMap<&'a str, Fields> {

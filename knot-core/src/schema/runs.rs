@@ -19,10 +19,8 @@ pub(crate) use run::presence;
 pub(super) use sequence::Sequence;
 pub(crate) use splice::{Splice, differences};
 
+pub(crate) use super::item_keys::{TEXT_MARK as MARK, is_run};
 use super::{Fields, Scalar, Writer, item_keys::is_left_over, value::entries};
-
-/// Follows the name of a text in its keys.
-pub(crate) const MARK: &str = "@~";
 
 /// An edit's changes to one text.
 #[derive(Clone, Debug)]
@@ -71,11 +69,6 @@ impl TextEdit {
 /// Returns the beginning of the keys of the text `name`, without the `/`.
 pub(crate) fn head(name: &str) -> String {
     format!("{name}{MARK}")
-}
-
-/// Returns whether a key holds a run of a text. It needs no declaration.
-pub(crate) fn is_run(key: &str) -> bool {
-    key.split_once('/').is_some_and(|(head, _)| head.ends_with(MARK))
 }
 
 /// Returns the characters of the text `name`.
