@@ -291,7 +291,14 @@ impl Index {
         let latest = ends.values().copied().max().flatten();
         let old = self.by_deletion_time.iter().take_while(|(since, _)| Some(*since) < latest);
         let end = |doc: &DocId| ends.get(&self.retention(doc.kind)).copied().flatten();
-        old.filter(|(since, doc)| Some(*since) < end(doc)).map(|(_, doc)| *doc).collect()
+        // After a machine has slept, it takes a while to believe its clock, and dates a deletion too early.
+        let now = before(Duration::ZERO);
+        let is_recent = |doc: &DocId| {
+            let time = self.tombstones.get(doc).map(|tombstone| tombstone.deleted_at);
+            (end(doc)..=now).contains(&time)
+        };
+        let expired = old.filter(|(since, doc)| Some(*since) < end(doc) && !is_recent(doc));
+        expired.map(|(_, doc)| *doc).collect()
     }
 
     /// Removes the content of a deleted document.
@@ -317,5 +324,20 @@ mod tests {
         assert_eq!(index.deletion_learned(&doc), None);
         index.delete(hours_behind, Timestamp(10_000_000));
         assert_eq!(index.deletion_learned(&doc), Some(Timestamp(10_000_000)));
+    }
+
+    #[test]
+    fn a_deletion_after_a_long_sleep_gets_its_whole_retention() {
+        let doc = DocId { kind: Kind::new("space"), uuid: Uuid::from_u128(1) };
+        let deleted_by = Author::Server(ServerId(Uuid::from_u128(2)));
+        let day = |number: u32| Timestamp(0).plus(DEFAULT_RETENTION * number / 30);
+        // A time that is still to come is that of a wrong clock.
+        for (deleted, today, is_expired) in [(90, 91, false), (90, 121, true), (900, 31, true)] {
+            let mut index = Index::default();
+            index.delete(Tombstone { doc, deleted_by, deleted_at: day(deleted) }, day(0));
+            index.by_deletion_time.insert((day(0), doc));
+            let expired = index.expired(|age| Some(day(today).minus(age)));
+            assert_eq!(expired.contains(&doc), is_expired, "{deleted}, {today}");
+        }
     }
 }
