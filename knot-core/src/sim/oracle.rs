@@ -49,6 +49,8 @@ pub(super) struct Holdings {
     hashes: BTreeMap<DocId, BTreeSet<ChangeHash>>,
     /// The changes that were durable until a purge.
     purged: BTreeSet<ChangeHash>,
+    /// The edits of these changes.
+    purged_edits: BTreeSet<RequestNumber>,
     tombstones: BTreeSet<DocId>,
     erasures: BTreeSet<DocId>,
     records: BTreeMap<(DocId, ServerId), Option<Bytes>>,
@@ -195,13 +197,14 @@ impl Oracle {
         for (doc, change) in &transaction.changes {
             self.change_durable(at, *doc, &change.bytes)?;
         }
+        self.note_deleters(at, &transaction.records);
         let Some(holdings) = self.holdings.get_mut(at) else { return Ok(()) };
         for (Tombstone { doc, .. }, _) in &transaction.tombstones {
             holdings.tombstones.insert(*doc);
             self.deleted_on.entry(*doc).or_default().insert(at);
         }
         for doc in &transaction.purges {
-            holdings.edits.remove(doc);
+            holdings.purged_edits.extend(holdings.edits.remove(doc).unwrap_or_default());
             holdings.purged.extend(holdings.hashes.remove(doc).unwrap_or_default());
         }
         for record in &transaction.records {
@@ -212,7 +215,6 @@ impl Oracle {
             let known = self.durable_records.entry((*subject, *server, *run, *n)).or_default();
             known.insert(value.clone());
         }
-        self.note_deleters(at, &transaction.records);
         self.check_batches(at)
     }
 

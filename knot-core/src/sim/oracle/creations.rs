@@ -52,7 +52,7 @@ impl Oracle {
             if !is_creation
                 || !edit.acknowledged
                 || !edit.puts.contains_key(keys::KEY)
-                || !holds(&edit.doc, number)
+                || !(holds(&edit.doc, number) || disk.purged_edits.contains(number))
             {
                 continue;
             }
