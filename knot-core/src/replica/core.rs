@@ -30,7 +30,7 @@ mod unseen_creations;
 mod views;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -93,8 +93,8 @@ pub(crate) struct Core {
     acks: Acks,
     searches: Searches,
     memos: memo::Rows,
-    /// Tombstones that a failed commit may have written. The next commit includes them again.
-    in_doubt: BTreeMap<DocId, Tombstone>,
+    /// Deletions that a failed commit may have written. The next commit includes them again.
+    in_doubt: Batch,
     /// Documents that the next commit erases, if they are deleted.
     erasing: BTreeSet<DocId>,
     /// Documents that may have more changes in the store than readers see.
@@ -173,7 +173,7 @@ impl Core {
             acks: Acks::default(),
             searches: Searches::default(),
             memos,
-            in_doubt: BTreeMap::new(),
+            in_doubt: Batch::default(),
             erasing: BTreeSet::new(),
             unread: BTreeSet::new(),
             unchunked: BTreeSet::new(),
@@ -225,7 +225,7 @@ impl Core {
                 && let Some(tombstone) = Tombstone::replacement(doc, since, me)
             {
                 index.tombstones.insert(doc, tombstone);
-                core.in_doubt.insert(doc, tombstone);
+                core.in_doubt.tombstones.insert(doc, tombstone);
             }
         }
         // The store knows only that these deletions were among the last commits, not when they
@@ -275,8 +275,7 @@ impl Core {
         self.check_store(now);
         inputs.retain(|input| !self.outage.drops(input));
         let mut effects = Effects::default();
-        let mut batch = Batch::default();
-        batch.tombstones = std::mem::take(&mut self.in_doubt);
+        let mut batch = std::mem::take(&mut self.in_doubt);
         let changed = self.settle_deleted(now, &mut batch, &mut effects);
         self.show_unread(&mut batch);
         changed.into_iter().for_each(|doc| _ = self.keep_unseen_creations(&mut batch, doc));
@@ -337,6 +336,7 @@ impl Core {
         }
         self.show_damaged(&mut batch);
         self.witness_deletions(&mut batch);
+        self.keep_new_unseen_creations(&mut batch);
         self.sweep(now, &mut batch);
         self.purge_erased(&mut batch);
         let missing = std::mem::take(&mut batch.missing);

@@ -34,6 +34,19 @@ impl Writer {
         Self::new(hash.first_chunk().copied().unwrap_or_default())
     }
 
+    /// Calls `write` with an id that this writer has in no other place.
+    pub(crate) fn only_in<T>(
+        &mut self,
+        place: &impl Serialize,
+        write: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let mut there =
+            Self { last_item: self.last_item.take(), ..Self::derived(&(&self.id, place)) };
+        let written = write(&mut there);
+        self.last_item = there.last_item;
+        written
+    }
+
     pub(super) fn id(&self) -> &str {
         &self.id
     }

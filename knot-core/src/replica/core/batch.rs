@@ -13,6 +13,7 @@ use std::{
 pub(crate) use all_or_nothing::{Write, WritesReply};
 use bytes::Bytes;
 use foldhash::HashMap;
+use uuid::Uuid;
 
 use super::{CommitError, Core, Effects, into_messages, wire_size};
 use crate::{
@@ -23,7 +24,9 @@ use crate::{
     replica::{
         CausalityToken, EditError, Memo,
         index::{Entry, Index},
+        keys,
         watch::PlainEdits,
+        witness::Witness,
     },
     schema::{Fields, Puts, SEED_AUTHOR, SEED_TIME, Schema, Writer, spare_lasting, unseen},
     store::Transaction,
@@ -96,6 +99,23 @@ impl Batch {
             Some(Touched::Keys(keys)) if is_first => self.plain_edits.insert(doc, keys.clone()),
             _ => self.plain_edits.remove(&doc),
         };
+    }
+
+    /// Adds a tombstone of another batch, with the witnesses that it has there.
+    pub(super) fn take_deletion(&mut self, from: &Self, tombstone: Tombstone) {
+        self.tombstones.insert(tombstone.doc, tombstone);
+        for (record, sender) in from.witness_records(tombstone.doc) {
+            self.record(record.clone(), *sender);
+        }
+    }
+
+    pub(super) fn witness_records(
+        &self,
+        doc: DocId,
+    ) -> impl Iterator<Item = &(Record, Option<ServerId>)> {
+        let [first, last] =
+            [Uuid::nil(), Uuid::max()].map(|end| (Witness::subject(doc), ServerId(end)));
+        self.records.range(first..=last).map(|(_, entry)| entry)
     }
 
     /// Adds a record, unless the batch already has a newer one.
@@ -278,7 +298,11 @@ impl Core {
                 *writer = None;
             }
             let writer = writer.get_or_insert_with(|| Writer::new(Self::random(rng)));
-            puts = puts.resolve(fields, writer)?;
+            puts = match keys::is_derived(doc.uuid) {
+                // The changes may be copied to the next document of the key, where this writer goes on without them.
+                true => writer.only_in(&doc.uuid, |writer| puts.resolve(fields, writer))?,
+                false => puts.resolve(fields, writer)?,
+            };
         }
         spare_lasting(fields, &mut puts.values, |key| schema.rule(doc.kind, key));
         entry.inspect(|entry| unseen::keep(&entry.view, &mut puts, is_blind));
@@ -345,15 +369,16 @@ impl Core {
         }
     }
 
+    /// Returns `false` if the store could not be read for the changes, so that they must be offered again.
     pub(super) fn receive_changes(
         &mut self,
         batch: &mut Batch,
         peer: ServerId,
         doc: DocId,
         mut changes: Vec<validate::ValidChange>,
-    ) {
+    ) -> bool {
         if !self.takes_changes(batch, doc) {
-            return;
+            return true;
         }
         changes.extend(self.pending.take(doc));
         let entry = self.entry(batch, doc);
@@ -361,7 +386,8 @@ impl Core {
         let Self { cache, store, schema, pending, views, unchunked, .. } = self;
         let is_needed = |document: &Document| document.needs_history_for(&changes);
         if let Err(error) = cache.restore_history_if(is_needed, &mut **store, doc, &batch.changes) {
-            return self.outage.note(&error);
+            self.outage.note(&error);
+            return false;
         }
         // Cold layers are read from the store, which does not contain this batch yet.
         let unstored = batch.entries.contains_key(&doc);
@@ -369,11 +395,11 @@ impl Core {
             if pending.insert(doc, changes) {
                 batch.missing.insert((peer, doc));
             }
-            return;
+            return false;
         }
-        let document = match cache.get_for(&mut **store, doc, shown, &changes) {
-            Ok(document) => document,
-            Err(error) => return self.outage.note(&error),
+        let loaded = cache.get_for(&mut **store, doc, shown, &changes);
+        let Ok(document) = loaded.inspect_err(|error| self.outage.note(error)) else {
+            return false;
         };
         // After damage, the entry shows other changes than the document has.
         let before = entry.filter(|entry| *entry.heads == document.heads());
@@ -386,7 +412,7 @@ impl Core {
             batch.missing.insert((peer, doc));
         }
         if receipt.held.is_empty() {
-            return;
+            return true;
         }
         if document.is_damaged() {
             // Stored changes may have waited for these ones.
@@ -400,6 +426,7 @@ impl Core {
         batch.compact(doc, document.compact_in_haste());
         unchunked.extend(document.is_chunk_due().then_some(doc));
         batch.changes.extend(receipt.held.into_iter().map(|held| (doc, held)));
+        true
     }
 
     /// Requests the missing dependencies of changes from the peers that sent the changes.

@@ -45,7 +45,7 @@ impl Core {
         }
         // A document that cannot be read now may have an unseen creation. Only a caller's erasure cannot wait.
         let must_wait =
-            |doc: &DocId| self.keep_unseen_creations(batch, *doc).is_err() && !own.contains(doc);
+            |doc: &DocId| !self.keep_unseen_creations(batch, *doc) && !own.contains(doc);
         let waiting = Vec::from_iter(erased.extract_if(.., must_wait));
         self.erasing.extend(waiting);
         batch.purges.extend(erased);

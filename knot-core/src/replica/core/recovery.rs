@@ -32,14 +32,10 @@ impl Core {
         }
         for tombstone in batch.tombstones.values() {
             match self.store.has_tombstone(tombstone.doc) {
-                Ok(true) => {
-                    found.tombstones.insert(tombstone.doc, *tombstone);
-                }
+                Ok(true) => found.take_deletion(batch, *tombstone),
                 Ok(false) => {}
                 // Unknown: the next commit writes the tombstone again.
-                Err(_) => {
-                    self.in_doubt.insert(tombstone.doc, *tombstone);
-                }
+                Err(_) => self.in_doubt.take_deletion(batch, *tombstone),
             }
         }
         for doc in batch.entries.keys() {

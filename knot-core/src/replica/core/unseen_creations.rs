@@ -4,16 +4,15 @@
 //! the creations that it had. Every server copies the changes of any other creation to the key's next document. All of them
 //! copy the same changes, so the result is that of a concurrent creation there.
 //!
-//! An erasure leaves no time for that. So its commit makes the copy, and a tombstone never travels without its witness.
+//! The commit that learns of the deletion makes the copy, because an erasure leaves no time after it. So a tombstone never
+//! travels without its witness.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed};
 
-use uuid::Uuid;
-
 use super::{Batch, Core, Effects};
 use crate::{
-    doc::{Stored, StoredChange},
-    id::{ChangeHash, DocId, ServerId},
+    doc::{Document, Stored, StoredChange, validate::ValidChange},
+    id::{ChangeHash, DocId},
     record::Record,
     replica::{keys, witness::Witness},
     store,
@@ -39,10 +38,8 @@ impl Core {
     /// Returns the witnesses of the servers that have deleted a document.
     fn deleters(&self, batch: &Batch, doc: DocId) -> Vec<Witness> {
         let mut all = self.read(|index| index.witnesses(doc));
-        let [first, last] =
-            [Uuid::nil(), Uuid::max()].map(|end| (Witness::subject(doc), ServerId(end)));
-        let new = batch.records.range(first..=last).map(|(_, (record, _))| record);
-        all.extend(new.filter_map(|record| Some((record.server, Witness::of(record)?))));
+        let new = batch.witness_records(doc);
+        all.extend(new.filter_map(|(record, _)| Some((record.server, Witness::of(record)?))));
         all.into_values().filter(|witness| witness.deletion.is_some()).collect()
     }
 
@@ -68,41 +65,48 @@ impl Core {
         }
     }
 
-    /// Copies the creations of a deleted document that none of its deleters has seen.
-    pub(super) fn keep_unseen_creations(
-        &mut self,
-        batch: &mut Batch,
-        doc: DocId,
-    ) -> Result<(), store::Error> {
+    /// Keeps the unseen creations of the deleted documents that a batch changes, so that their keys never seem to be free.
+    pub(super) fn keep_new_unseen_creations(&mut self, batch: &mut Batch) {
+        let changed = batch.entries.keys().filter(|doc| keys::is_derived(doc.uuid));
+        let deleted = changed.filter(|doc| self.is_deleted(batch, **doc));
+        for doc in BTreeSet::from_iter(deleted.chain(batch.tombstones.keys()).copied()) {
+            self.keep_unseen_creations(batch, doc);
+        }
+    }
+
+    /// Copies the creations of a deleted document that none of its deleters has seen. Returns `false` if a later step
+    /// must try again.
+    pub(super) fn keep_unseen_creations(&mut self, batch: &mut Batch, doc: DocId) -> bool {
         if !keys::is_derived(doc.uuid) || self.shown.mirror.load(Relaxed) {
-            return Ok(());
+            return true;
         }
         let Some(entry) = self.entry(batch, doc).filter(|_| self.is_deleted(batch, doc)) else {
-            return Ok(());
+            return true;
         };
         let deleters = self.deleters(batch, doc);
         let mut seen = deleters.iter().filter_map(Witness::seen_by_deletion);
         if seen.any(|seen| entry.heads.iter().all(|head| seen.contains(head))) {
-            return Ok(());
+            return true;
         }
-        // The writer may have totals and runs in changes that reach the next document only later.
-        if entry.view.to_arc().fields.contains_key(keys::KEY) {
-            self.writer = None;
+        let Some((seen, next)) = self.successor(batch, doc) else { return true };
+        let Ok(stored) = self.all_changes(batch, doc) else { return false };
+        let (changes, first) = (stored.apart_from(&seen), batch.changes.len());
+        let is_kept = changes.is_empty() || self.copy_to(batch, next, changes);
+        let held = batch.changes.iter().skip(first).map(|(doc, held)| (*doc, held.bytes.clone()));
+        batch.own_changes.extend(held);
+        // The commit may fail.
+        if batch.changes.len() > first {
+            self.unsettled.note(doc);
         }
-        let Some((seen, next)) = self.successor(batch, doc) else { return Ok(()) };
-        let changes = self.all_changes(batch, doc)?.apart_from(&seen);
-        if !changes.is_empty() {
-            let first = batch.changes.len();
-            self.receive_changes(batch, self.me, next, changes);
-            let held =
-                batch.changes.iter().skip(first).map(|(doc, held)| (*doc, held.bytes.clone()));
-            batch.own_changes.extend(held);
-            if batch.changes.len() > first {
-                // The commit may fail.
-                self.unsettled.note(doc);
-            }
-        }
-        Ok(())
+        is_kept
+    }
+
+    /// Adds changes to a document within this batch, even if they need its cold layers.
+    fn copy_to(&mut self, batch: &mut Batch, doc: DocId, changes: Vec<ValidChange>) -> bool {
+        let is_needed = |document: &Document| !document.can_receive(&changes);
+        let loaded = self.cache.restore_all_if(is_needed, &mut *self.store, doc, &batch.changes);
+        loaded.inspect_err(|error| self.outage.note(error)).is_ok()
+            && self.receive_changes(batch, self.me, doc, changes)
     }
 
     /// Returns the first id after a deleted document that has no tombstone, and all creations that the deleters up to there have

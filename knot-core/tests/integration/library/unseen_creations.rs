@@ -71,6 +71,19 @@ async fn a_creation_outlasts_the_deletions_of_other_documents_with_its_key() {
 }
 
 #[tokio::test]
+async fn the_documents_of_a_key_share_no_writer_because_their_changes_can_meet() {
+    let [site] = &replicas();
+    let mut totals = Vec::new();
+    for _ in 0..2 {
+        write(site, "word ").await;
+        let note = site.all::<Note>().get("notes").unwrap();
+        totals.extend(note.fields().keys().filter(|key| key.starts_with("views")).cloned());
+        delete(site).await;
+    }
+    assert!(matches!(&totals[..], [first, second] if first != second), "{totals:?}");
+}
+
+#[tokio::test]
 async fn a_creation_outlasts_the_erasure_of_another_document_with_its_key() {
     let all @ [site, laptop] = &replicas();
     write(laptop, "laptop ").await;
