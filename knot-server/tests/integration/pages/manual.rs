@@ -8,6 +8,17 @@ use std::{
 
 /// An alarm for a manual that grows with each change. It is no reason to squeeze a sentence.
 const MAX_WORDS: usize = 100_000;
+/// Terms that readers of the guides have no reason to know.
+const WORDS_OF_THE_CODE: [&str; 8] = [
+    "development container",
+    "driver",
+    "emptying",
+    "gift",
+    "incarnation",
+    "principal",
+    "reconciler",
+    "tombstone",
+];
 
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)
@@ -53,4 +64,19 @@ fn the_manual_stays_short() {
     let words: usize = pages.values().sum();
     assert!(pages.contains_key("docs/src/spaces.md"), "{pages:?}");
     assert!(words <= MAX_WORDS, "the manual has {words} words: leave out rare cases");
+}
+
+/// A new heading is a decision to teach one more task, which the list makes visible.
+#[test]
+fn the_guides_teach_the_listed_tasks_without_the_words_of_the_code() {
+    for listed in read("docs/tasks.txt").split("\n\n") {
+        let (guide, tasks) = listed.split_once('\n').unwrap();
+        let prose = String::from_iter(read(&format!("docs/src/{guide}")).split("```").step_by(2));
+        let headings = Vec::from_iter(prose.lines().filter(|line| line.starts_with("##")));
+        assert_eq!(headings, Vec::from_iter(tasks.lines()), "{guide} differs from docs/tasks.txt");
+        let prose = Vec::from_iter(prose.split_whitespace()).join(" ").to_lowercase();
+        for word in WORDS_OF_THE_CODE {
+            assert!(!prose.contains(word), "{guide} says \"{word}\": use a word of concepts.md");
+        }
+    }
 }
