@@ -240,7 +240,7 @@ pub(crate) async fn consent(context: &Context, command: SpaceCommand) -> Result<
         ),
         secrets => {
             format!(
-                "{name} may use {}; it gets variables and your network at its next start",
+                "{name} may use {}; it gets variables, secret parameters and your network at its next start",
                 secrets.join(", ")
             )
         }

@@ -87,6 +87,10 @@ impl Services {
         tasks.spawn(addresses::watch(node.clone()));
         tasks.spawn(knot_server_rules::spaces::order::follow(replica.clone()));
         tasks.spawn(knot_facts::secrets::remove_ended_consents(replica.clone()));
+        tasks.spawn(knot_facts::secrets::end_lapsed_consents(
+            replica.clone(),
+            node.freshness.clone(),
+        ));
         tasks.spawn(knot_facts::migrations::guests::follow(replica.clone()));
         tasks.spawn(knot_server_rules::review::sweep());
         tasks.spawn(storage::keep_reserve(node.clone()));

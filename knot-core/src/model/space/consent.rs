@@ -58,6 +58,11 @@ impl Space {
         })
     }
 
+    /// Returns whether the owner's consent names guests.
+    pub fn trusts_guests(&self) -> bool {
+        self.valid_consent().is_some_and(|consent| !consent.shared_with.is_empty())
+    }
+
     /// Returns whether the space is or was shared, and its owner has not consented since. A guest may have left a
     /// program behind, so the space gets nothing that belongs to its owner, and cannot reach the owner's other spaces.
     pub fn is_apart(&self) -> bool {

@@ -179,6 +179,15 @@ impl DataFreshness {
         self.now() == Freshness::Current || !replica.list::<Server>().iter().any(is_peer)
     }
 
+    /// Waits until [`Self::is_certain`] holds.
+    pub async fn until_certain(&self, replica: &Replica) {
+        let mut freshness = self.watch();
+        while !self.is_certain(replica) {
+            // The last peer may also be removed.
+            tokio::time::timeout(RETRY_INTERVAL, freshness.changed()).await.ok();
+        }
+    }
+
     /// Waits until the database is current. Returns at once if this server has no peers, and at the
     /// latest five seconds after the server's start.
     pub async fn wait_for_peer(&self, replica: &Replica) {

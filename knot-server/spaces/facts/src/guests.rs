@@ -16,7 +16,7 @@ use knot_records::SpaceStatus;
 use knot_rights::{is_share_open, may_use_template, rights, roles::Permission};
 use knot_templates::render;
 
-use crate::{reserved, secrets::Holder};
+use crate::{holder::Holder, reserved};
 
 /// Why a user may not enter a space now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,8 +116,7 @@ pub fn obstacle(replica: &Replica, space: &Doc<Space>, guest: Id<User>) -> Optio
         let status = status.unwrap_or_default();
         // A peer may relay to a generation whose record has not arrived here.
         let has_unknown_start = || newest_agent(replica, space) > Some(status.generation);
-        let template = replica.get(space.template).or_else(|| replica.deleted(space.template));
-        let is_outsider = template.is_some_and(|one| !may_use_template(replica, guest, &one));
+        let is_outsider = closed_template(replica, space, guest).is_some();
         let must_wait = awaits_restart(space, &status)
             || (is_outsider && status.audience.has_reserved && may_run(&status))
             || ((is_outsider || space.is_apart()) && has_unknown_start());
@@ -162,12 +161,14 @@ fn may_run(status: &SpaceStatus) -> bool {
 
 /// Returns what a space has from its template, if a user may not use that template. The text completes "the space …".
 pub fn reserved_against(replica: &Replica, space: &Space, user: Id<User>) -> Option<&'static str> {
+    reserved_in(replica, space.template, &*closed_template(replica, space, user)?)
+}
+
+/// Returns the template of a space, if a user may not use it.
+fn closed_template(replica: &Replica, space: &Space, user: Id<User>) -> Option<Doc<Template>> {
     // A space keeps running if its template is deleted on another server.
-    let template = replica.get(space.template).or_else(|| replica.deleted(space.template))?;
-    if may_use_template(replica, user, &template) {
-        return None;
-    }
-    reserved_in(replica, template.id(), &template)
+    let template = replica.get(space.template).or_else(|| replica.deleted(space.template));
+    template.filter(|template| !may_use_template(replica, user, template))
 }
 
 /// Returns what a revision of a template gives only to its users. The text completes "the space …".

@@ -13,6 +13,7 @@ pub mod expiry;
 pub mod failure;
 pub mod freshness;
 pub mod guests;
+mod holder;
 pub mod home_queries;
 pub mod host_policy;
 pub mod image_stock;

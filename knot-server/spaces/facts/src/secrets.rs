@@ -5,6 +5,7 @@
 //! token without handing it out.
 
 mod hosts;
+mod lapses;
 pub mod parameters;
 mod repairs;
 mod requests;
@@ -24,13 +25,14 @@ use knot_rights::principal::token_of;
 pub(crate) use self::scope::ever_given;
 pub use self::{
     hosts::SshHost,
+    lapses::{end_lapsed_consent, end_lapsed_consents},
     repairs::{end_grants, remove_ended_consents},
     requests::{answer, answer_for, hosts_to_prove},
     scope::{
-        Holder, Reach, admit_to_gate, awaits_trust, in_scope, is_unknown_to, is_void, specificity,
-        url_of,
+        Reach, admit_to_gate, awaits_trust, in_scope, is_unknown_to, is_void, specificity, url_of,
     },
 };
+pub use crate::holder::Holder;
 
 /// Maximum size of all variables of a space together, in bytes. With more, it might not start.
 pub const MAX_VARIABLES_SIZE: usize = 48 << 10;

@@ -20,7 +20,7 @@ use knot_core::{
     net::AgentPresence,
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_facts::secrets::{answer, end_grants, remove_ended_consents};
+use knot_facts::secrets::{answer, end_grants, end_lapsed_consent, remove_ended_consents};
 use knot_records::{BackupReason, Snapshot, SpaceBackups, SpaceStatus};
 use knot_server_http::ports::{Hosts, dispatch};
 use knot_server_rules::{secrets::ssh_agent, spaces::backups::find_readable};
@@ -271,6 +271,7 @@ impl Site for Servers {
                 for &id in all {
                     // The servers do that too, but after a pause.
                     for server in [&cluster.a, &cluster.b] {
+                        end_lapsed_consent(&server.replica, id).await.unwrap();
                         end_grants(&server.replica, id).await.unwrap();
                     }
                     home.follow(&cluster.a, id, number).await;

@@ -192,9 +192,7 @@ pub(super) async fn create_with(
         time_zone::adopt(app, caller, zone, &mut batch);
     }
     // Distrust follows the files. A consent to guests is only for the original.
-    let had_guests = origin.is_some_and(|one| {
-        one.is_apart() || one.valid_consent().is_some_and(|consent| !consent.shared_with.is_empty())
-    });
+    let had_guests = origin.is_some_and(|one| one.is_apart() || one.trusts_guests());
     let is_restored = origin.is_some_and(|one| super::before_share::has_unseen_restore(app, one));
     let (repository, origin) = (source.as_ref().map(Source::stored), origin.map(Doc::id));
     batch.put::<Space, _>(id, move |edit| {

@@ -7,6 +7,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_facts::{
+    guests,
     indexes::{Among, volumes_of},
     reserved,
     resolved_template::obstacle,
@@ -71,6 +72,8 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
     let all = Among::Template(before.id()).by_name(&app.replica);
     let (mut blocked, mut dropped, mut reset) = (Named::new(), Named::new(), Named::new());
     let (mut outside, powers) = (Vec::new(), reserved::of(after));
+    let has_reserved = guests::reserved_in(&app.replica, before.id(), after).is_some();
+    let mut left = Vec::new();
     let gone: BTreeSet<_> =
         volume_names(before).difference(&volume_names(after)).cloned().collect();
     for space in all.take(MAX_EXAMINED).iter() {
@@ -82,6 +85,10 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
             && !may_use_template(&app.replica, space.owner(), after)
         {
             outside.push(space.name.clone());
+        }
+        let is_outsider = |guest| !may_use_template(&app.replica, guest, after);
+        if has_reserved && guests::present(&app.replica, space).into_iter().any(is_outsider) {
+            left.push(space.name.clone());
         }
         why.into_iter().for_each(|why| blocked.entry(why).or_default().push(space.name.clone()));
         for volume in volumes.iter().filter(|one| gone.contains(&one.name)) {
@@ -111,9 +118,15 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
             some_of(&outside)
         )
     });
+    let left = (!left.is_empty()).then(|| {
+        format!(
+            "A guest who may not use this template loses access to {}. A running space then restarts.",
+            some_of(&left)
+        )
+    });
     let rest = (all.count() > MAX_EXAMINED)
         .then(|| format!("Only the first {MAX_EXAMINED} spaces were examined."));
-    blocked.chain(dropped).chain(reset).chain(outside).chain(rest).collect()
+    blocked.chain(dropped).chain(reset).chain(outside).chain(left).chain(rest).collect()
 }
 
 /// Returns a sentence for each system that the next start resets, among the spaces with a variable in an image's name.

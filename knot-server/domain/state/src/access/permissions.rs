@@ -8,6 +8,7 @@ use knot_core::{
     model::{Space, Template, User},
     replica::Doc,
 };
+use knot_facts::guests::reserved_against;
 use knot_rights::{admits, is_offer_open, is_share_open, rights};
 
 use super::{
@@ -124,6 +125,10 @@ pub enum SpaceAction {
 }
 
 impl SpaceAction {
+    fn is_for_guests(self) -> bool {
+        matches!(self, Self::Enter | Self::Run)
+    }
+
     /// Returns the permission for spaces of other users.
     fn permission(self) -> Permission {
         match self {
@@ -178,9 +183,11 @@ pub fn scope_to_see(caller: &Caller) -> Option<String> {
 /// Returns whether a caller may perform an action on a space. Pages use it to hide what is not
 /// allowed.
 pub fn may(caller: &Caller, space: &Space, action: SpaceAction) -> bool {
-    let shared = matches!(action, SpaceAction::Enter | SpaceAction::Run);
+    let shared = action.is_for_guests();
+    // The entry of such a guest is refused later, with the reason.
+    let is_outsider = || reserved_against(&caller.replica, space, caller.user).is_some();
     owns(caller, space)
-        || (shared && shares(caller, space))
+        || (shared && shares(caller, space) && !(action == SpaceAction::Run && is_outsider()))
         || ((shared || action == SpaceAction::Delete) && has_created(caller, space))
         || (caller.may(Permission::SeeSpaces) && caller.may(action.permission()))
 }
@@ -214,8 +221,10 @@ pub fn check_space(
     name: &str,
     action: SpaceAction,
 ) -> Result<(), Problem> {
-    let (what, is_own) = (action.description(), space.owner() == caller.user);
-    let permission = if is_own { Permission::OwnSpaces } else { action.permission() };
+    let what = action.description();
+    let is_given = space.owner() == caller.user
+        || (action.is_for_guests() && is_share_open(&caller.replica, space, caller.user));
+    let permission = if is_given { Permission::OwnSpaces } else { action.permission() };
     if may(caller, space, action) {
         Ok(())
     } else if !may_see(caller, space) {
@@ -226,7 +235,7 @@ pub fn check_space(
         let detail =
             format!("{name} is only shared with you, so you may not {what}: ask its owner");
         Err(Problem::new(Code::Forbidden, detail))
-    } else if is_own || caller.out_of_scope.contains(permission) {
+    } else if is_given || caller.out_of_scope.contains(permission) {
         let detail = format!("you may not {what}: {}", remedy(caller, permission));
         Err(Problem::new(Code::Forbidden, detail))
     } else {

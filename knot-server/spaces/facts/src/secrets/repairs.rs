@@ -2,32 +2,20 @@
 //! was cut off, has left in force.
 
 use knot_core::{
-    id::{Author, Id, Kind},
-    model::{Group, Role, Secret, Space, Template, User, Variable},
+    id::{Author, Id},
+    model::{Space, User},
     replica::{Changed, Doc, EditError, Replica},
     schema::Entity as _,
 };
 use knot_rights::is_reset_since_share;
 
 use super::parameters;
-use crate::{failure::Failure, guests::has_lapsed_consent, indexes::Among};
-
-/// The kinds of the documents that decide whether a user is a guest.
-const WATCHED: [Kind; 7] = [
-    Space::KIND,
-    User::KIND,
-    Group::KIND,
-    Role::KIND,
-    Template::KIND,
-    Secret::KIND,
-    Variable::KIND,
-];
+use crate::{failure::Failure, indexes::Among};
 
 /// [Ends the grants](end_grants) of all spaces, and clears the secret parameters of earlier owners, for as long as the
 /// future is polled.
 pub async fn remove_ended_consents(replica: Replica) {
-    let is_watched =
-        |changed| matches!(changed, Changed::Document(doc) if WATCHED.contains(&doc.kind));
+    let is_watched = |changed| matches!(changed, Changed::Document(doc) if [Space::KIND, User::KIND].contains(&doc.kind));
     let mut changes = replica.watch_where(is_watched).ignoring(&Space::REMARKS).relaxed();
     // This server may have stopped before a repair, or have been of an older release.
     for space in replica.list::<Space>() {
@@ -37,11 +25,7 @@ pub async fn remove_ended_consents(replica: Replica) {
         let doc = changes.next().await.subject();
         let spaces = match doc.kind {
             Space::KIND => Vec::from_iter(replica.get(Id::from_uuid(doc.uuid))),
-            User::KIND => {
-                [of_reset_user(&replica, Id::from_uuid(doc.uuid)), with_lapsed_consent(&replica)]
-                    .concat()
-            }
-            _ => with_lapsed_consent(&replica),
+            _ => of_reset_user(&replica, Id::from_uuid(doc.uuid)),
         };
         for space in spaces {
             repair(&replica, space.id()).await;
@@ -57,15 +41,6 @@ fn of_reset_user(replica: &Replica, user: Id<User>) -> Vec<Doc<Space>> {
     }
 }
 
-fn with_lapsed_consent(replica: &Replica) -> Vec<Doc<Space>> {
-    let for_guests = replica.shared_index(|space: &Doc<Space>| {
-        space.valid_consent().filter(|consent| !consent.shared_with.is_empty()).map(drop)
-    });
-    let mut spaces = for_guests.key(()).take(usize::MAX).docs;
-    spaces.retain(|space| has_lapsed_consent(replica, space));
-    spaces
-}
-
 async fn repair(replica: &Replica, id: Id<Space>) {
     if let Err(error) = end_grants(replica, id).await {
         tracing::warn!(space = %id, %error, "cannot end the grants of a space");
@@ -78,8 +53,8 @@ async fn repair(replica: &Replica, id: Id<Space>) {
     }
 }
 
-/// Removes the consent of a space if a share has ended it, or if it names a former guest. Ends the shares that predate a
-/// takeover of their guest's account, and takes the space back if it predates one of its owner's.
+/// Removes the consent of a space if a share has ended it. Ends the shares that predate a takeover of their guest's
+/// account, and takes the space back if it predates one of its owner's.
 ///
 /// Older servers share a space without removing its consent. The consent must not return when the
 /// share ends, because the guest may have left a program behind.
@@ -90,18 +65,13 @@ pub async fn end_grants(replica: &Replica, id: Id<Space>) -> Result<(), EditErro
     let Some(space) = replica.get(id) else { return Ok(()) };
     let owner = space.owner();
     let takeovers = replica.get(owner).map_or(0, |owner| owner.takeover_count());
-    let lapsed = space.valid_consent().filter(|_| has_lapsed_consent(replica, &space)).cloned();
     let reset = space.shared_with().filter(|guest| is_reset_since_share(replica, &space, *guest));
     let reset = Vec::from_iter(reset.filter_map(|guest| replica.get(guest)));
-    if !has_ended_consent(&space)
-        && !space.predates(takeovers)
-        && lapsed.is_none()
-        && reset.is_empty()
-    {
+    if !has_ended_consent(&space) && !space.predates(takeovers) && reset.is_empty() {
         return Ok(());
     }
     let edit = replica.edit(id, Author::Server(replica.me()), move |edit| {
-        if has_ended_consent(edit) || (lapsed.is_some() && edit.consent == lapsed) {
+        if has_ended_consent(edit) {
             edit.set(Space::consent, None);
         }
         for guest in reset {

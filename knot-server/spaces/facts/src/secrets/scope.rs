@@ -10,28 +10,7 @@ use knot_core::{
 use knot_input::repository::{self, Prefix, Url};
 use knot_rights::{grants_hold, may_use_template, principal::token_of};
 
-use crate::guests::has_lapsed_consent;
-/// The user or the template that a secret belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Holder {
-    /// A user.
-    User(Id<User>),
-    /// A template, whose secrets are deploy keys.
-    Template(Id<Template>),
-}
-
-impl Holder {
-    /// Returns the holder of a secret.
-    pub fn of(secret: &Secret) -> Option<Self> {
-        secret.owner.map(Self::User).or(secret.template.map(Self::Template))
-    }
-
-    /// Returns the holder's secrets, including void ones.
-    pub fn secrets(self, replica: &Replica) -> Vec<Doc<Secret>> {
-        let by_holder = replica.shared_index(|secret: &Doc<Secret>| Self::of(secret));
-        by_holder.key(self).take(usize::MAX).docs
-    }
-}
+use crate::{guests::has_lapsed_consent, holder::Holder};
 
 /// When a space may use a secret whose scope it is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,10 @@ use knot_core::{
     model::Space,
     schema::Edit,
 };
-use knot_facts::secrets::remove_ended_consents;
+use knot_facts::{
+    freshness::DataFreshness,
+    secrets::{end_grants, end_lapsed_consents, remove_ended_consents},
+};
 use knot_records::{SpaceStatus, WorkspaceStatus};
 use knot_server_rules::secrets::ssh_agent;
 use serde_json::{Value, json};
@@ -84,7 +87,7 @@ async fn the_consent_ends_with_the_right_of_a_guest_whom_it_names() {
         let (anna, root) = (anna_with_secrets(&server).await, server.root().await);
         let (app, consent) =
             (create(&anna, "app", json!({"url": APP})).await, "/spaces/app/consent");
-        server.create_user("bert").await;
+        let bert = server.create_user("bert").await;
         let carl = server.create_user("carl").await;
         root.patch("/users/carl", json!({"roles": ["admin"]})).await.ok();
         let key = json!({"name": "deploy", "kind": "ssh-key", "scope": ["*"]});
@@ -106,13 +109,22 @@ async fn the_consent_ends_with_the_right_of_a_guest_whom_it_names() {
             _ => {
                 root.post("/groups", json!({"name": "team"})).await.ok();
                 root.put("/groups/team/members/anna", json!({})).await.ok();
-                root.apply(&format!("{TEMPLATE}groups: [team]\n")).await
+                let file = format!("{TEMPLATE}groups: [team]\n");
+                let check =
+                    root.post("/template-checks", json!({"file": file, "apply": true})).await;
+                assert!(check.text.contains("loses access to app"), "{}", check.text);
+                root.apply(&file).await
             }
         }
         .ok();
         assert_eq!((both(&server, &app), refuses_agent()), ([None, None], true), "{end}");
-        let watcher = tokio::spawn(remove_ended_consents(server.replica.clone()));
+        let freshness = DataFreshness::new(tempfile::tempdir().unwrap().path());
+        let watcher = tokio::spawn(end_lapsed_consents(server.replica.clone(), freshness));
+        end_grants(&server.replica, app.parse().unwrap()).await.unwrap();
         wait_until(&server.replica, || server.space(&app).is_apart()).await;
+        if end == "template" {
+            bert.post(&format!("/spaces/{app}/start"), json!({})).await.problem("forbidden");
+        }
 
         if !["delete", "reset"].contains(&end) {
             let resting = anna.get("/spaces/app").await.ok()["resting"].to_string();
@@ -151,6 +163,28 @@ async fn a_reset_of_a_guest_ends_a_share_that_its_server_did_not_know() {
     anna.post("/spaces/app/shares", bert).await.ok();
     anna.put("/spaces/app/consent", json!({})).await.ok();
     assert_eq!(both(&cluster.a, &app), twice("annas"), "a later share counts");
+    watcher.abort();
+}
+
+#[tokio::test]
+async fn a_server_removes_no_consent_until_it_has_caught_up() {
+    let cluster = Cluster::start().await;
+    let (server, anna) = (&cluster.a, anna_with_secrets(&cluster.a).await);
+    server.create_user("bert").await;
+    let app = create(&anna, "app", json!({"url": APP})).await;
+    anna.post("/spaces/app/shares", json!({"user": "bert"})).await.ok();
+    anna.put("/spaces/app/consent", json!({})).await.ok();
+    let root = server.root().await;
+    root.patch("/users/bert", json!({"roles": []})).await.ok();
+    let directory = tempfile::tempdir().unwrap();
+    let freshness = DataFreshness::new(directory.path());
+    assert!(!freshness.is_certain(&server.replica));
+    let watcher = tokio::spawn(end_lapsed_consents(server.replica.clone(), freshness.clone()));
+    anna.patch("/spaces/app", json!({"description": "later"})).await.ok();
+    assert!(server.space(&app).trusts_guests());
+
+    freshness.confirm().unwrap();
+    wait_until(&server.replica, || server.space(&app).is_apart()).await;
     watcher.abort();
 }
 

@@ -24,7 +24,7 @@ use knot_facts::{
     guests,
     logs::Kind,
     resolved_template::ResolvedTemplate,
-    secrets::{end_grants, parameters},
+    secrets::{end_lapsed_consent, parameters},
 };
 use knot_records::{Audience, CauseKind, LocalIsolation, NoticeTopic, SpaceStatus, StartBasis};
 
@@ -117,7 +117,7 @@ impl Worker {
         };
         if guests::has_lapsed_consent(&self.context.replica, space) {
             // The next attempt reads the space without that consent.
-            return end_grants(&self.context.replica, self.space).await;
+            return end_lapsed_consent(&self.context.replica, self.space).await;
         }
         self.record(attempt.begun(&self.context.replica, template.as_ref().ok())).await?;
         self.context.helpers.interrupt(self.space).await;
