@@ -369,16 +369,15 @@ impl Core {
         }
     }
 
-    /// Returns `false` if the store could not be read for the changes, so that they must be offered again.
     pub(super) fn receive_changes(
         &mut self,
         batch: &mut Batch,
         peer: ServerId,
         doc: DocId,
         mut changes: Vec<validate::ValidChange>,
-    ) -> bool {
+    ) {
         if !self.takes_changes(batch, doc) {
-            return true;
+            return;
         }
         changes.extend(self.pending.take(doc));
         let entry = self.entry(batch, doc);
@@ -386,8 +385,7 @@ impl Core {
         let Self { cache, store, schema, pending, views, unchunked, .. } = self;
         let is_needed = |document: &Document| document.needs_history_for(&changes);
         if let Err(error) = cache.restore_history_if(is_needed, &mut **store, doc, &batch.changes) {
-            self.outage.note(&error);
-            return false;
+            return self.outage.note(&error);
         }
         // Cold layers are read from the store, which does not contain this batch yet.
         let unstored = batch.entries.contains_key(&doc);
@@ -395,11 +393,11 @@ impl Core {
             if pending.insert(doc, changes) {
                 batch.missing.insert((peer, doc));
             }
-            return false;
+            return;
         }
-        let loaded = cache.get_for(&mut **store, doc, shown, &changes);
-        let Ok(document) = loaded.inspect_err(|error| self.outage.note(error)) else {
-            return false;
+        let document = match cache.get_for(&mut **store, doc, shown, &changes) {
+            Ok(document) => document,
+            Err(error) => return self.outage.note(&error),
         };
         // After damage, the entry shows other changes than the document has.
         let before = entry.filter(|entry| *entry.heads == document.heads());
@@ -412,7 +410,7 @@ impl Core {
             batch.missing.insert((peer, doc));
         }
         if receipt.held.is_empty() {
-            return true;
+            return;
         }
         if document.is_damaged() {
             // Stored changes may have waited for these ones.
@@ -426,7 +424,6 @@ impl Core {
         batch.compact(doc, document.compact_in_haste());
         unchunked.extend(document.is_chunk_due().then_some(doc));
         batch.changes.extend(receipt.held.into_iter().map(|held| (doc, held)));
-        true
     }
 
     /// Requests the missing dependencies of changes from the peers that sent the changes.

@@ -151,15 +151,14 @@ impl DocumentCache {
         self.restore_if(is_needed, store, doc, unstored, false)
     }
 
-    /// Like [`Self::restore_history_if`], with the cold layers.
-    pub(super) fn restore_all_if(
+    /// Loads a document of the cache again, with its cold layers and the `unstored` changes.
+    pub(super) fn restore_all(
         &mut self,
-        is_needed: impl FnOnce(&Document) -> bool,
         store: &mut dyn Store,
         doc: DocId,
         unstored: &[(DocId, Held)],
     ) -> Result<(), StoreError> {
-        self.restore_if(is_needed, store, doc, unstored, true)
+        self.restore_if(|_| true, store, doc, unstored, true)
     }
 
     fn restore_if(

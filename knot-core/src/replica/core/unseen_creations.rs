@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed};
 
 use super::{Batch, Core, Effects};
 use crate::{
-    doc::{Document, Stored, StoredChange, validate::ValidChange},
+    doc::{Stored, StoredChange},
     id::{ChangeHash, DocId},
     record::Record,
     replica::{keys, witness::Witness},
@@ -90,23 +90,13 @@ impl Core {
         }
         let Some((seen, next)) = self.successor(batch, doc) else { return true };
         let Ok(stored) = self.all_changes(batch, doc) else { return false };
-        let (changes, first) = (stored.apart_from(&seen), batch.changes.len());
-        let is_kept = changes.is_empty() || self.copy_to(batch, next, changes);
-        let held = batch.changes.iter().skip(first).map(|(doc, held)| (*doc, held.bytes.clone()));
-        batch.own_changes.extend(held);
+        let (changes, before) = (stored.apart_from(&seen), batch.changes.len());
+        let held = if changes.is_empty() { Ok(()) } else { self.hold_own(batch, next, changes) };
         // The commit may fail.
-        if batch.changes.len() > first {
+        if held.is_err() || batch.changes.len() > before {
             self.unsettled.note(doc);
         }
-        is_kept
-    }
-
-    /// Adds changes to a document within this batch, even if they need its cold layers.
-    fn copy_to(&mut self, batch: &mut Batch, doc: DocId, changes: Vec<ValidChange>) -> bool {
-        let is_needed = |document: &Document| !document.can_receive(&changes);
-        let loaded = self.cache.restore_all_if(is_needed, &mut *self.store, doc, &batch.changes);
-        loaded.inspect_err(|error| self.outage.note(error)).is_ok()
-            && self.receive_changes(batch, self.me, doc, changes)
+        held.inspect_err(|error| self.outage.note(error)).is_ok()
     }
 
     /// Returns the first id after a deleted document that has no tombstone, and all creations that the deleters up to there have
