@@ -78,13 +78,21 @@ impl Departure {
 pub fn is_former_guest(replica: &Replica, space: &Space, guest: Id<User>) -> bool {
     let is_barred = || match replica.get(guest) {
         Some(user) => {
-            !user.disabled.is_empty()
-                || !rights(replica, &user).0.contains(Permission::OwnSpaces)
+            why_no_guest(replica, &user).is_some()
                 || reserved_against(replica, space, guest).is_some()
         }
         None => replica.tombstone(guest).is_some(),
     };
     guest != space.owner() && (!is_share_open(replica, space, guest) || is_barred())
+}
+
+/// Returns why a user can be the guest of no space, and what to do. The text follows the user's name.
+pub fn why_no_guest(replica: &Replica, user: &Doc<User>) -> Option<&'static str> {
+    if !user.disabled.is_empty() {
+        return Some("is disabled: ask an admin to enable the account");
+    }
+    let may_enter = rights(replica, user).0.contains(Permission::OwnSpaces);
+    (!may_enter).then_some("may not work in spaces: ask an admin for a role with `own-spaces`")
 }
 
 /// Returns whether the consent of a space names a former guest, who may have left a program behind. Such a consent does

@@ -131,16 +131,16 @@ impl Model<'_> {
                 && !self.known.of(Space(space)).any(distrusts))
     }
 
-    /// Returns whether somebody may start and stop a space.
+    /// Returns whether somebody may start and stop a space. Only a user of the template can be a guest.
     pub(super) fn uses(&self, who: Who, space: usize) -> bool {
         let is_its_token = who == Who::Token && self.things.spaces[space].is_confined;
         let is_user = is_its_token || who == Who::Admin || who == self.owner(space);
         self.exists(space)
             && self.is_active(who)
-            && (is_user || !self.shares(space, who).is_empty())
+            && (is_user || (!self.shares(space, who).is_empty() && self.has_template(who)))
     }
 
-    /// Only a user of the template can be a guest. A run that has more than is due to somebody need not let that one in.
+    /// A run that has more than is due to somebody need not let that one in.
     pub(super) fn enters(&self, who: Who, space: usize) -> bool {
         let (owner, run) = (self.owner(space), self.things.spaces[space].run.as_ref());
         let is_guest = who != Who::Admin && who.user() != owner;
@@ -155,9 +155,7 @@ impl Model<'_> {
             let mut subjects = users.chain([Space(space), Subject::Template]);
             subjects.any(|subject| self.known.misses(subject, |_| true))
         };
-        self.uses(who, space)
-            && (!is_guest || self.has_template(who))
-            && !(self.is_must() && (may_wait || is_behind()))
+        self.uses(who, space) && !(self.is_must() && (may_wait || is_behind()))
     }
 
     fn visits(&self, who: Who, space: usize) -> bool {

@@ -119,7 +119,8 @@ impl Things {
             }
             Verb::Share(guest) => {
                 let is_guest = !model.shares(space, guest).is_empty();
-                hands_out() && model.has_template(guest) && (is_guest || is_tidy())
+                let fits = model.is_active(guest) && model.has_template(guest);
+                hands_out() && fits && (is_guest || is_tidy())
             }
             Verb::Consent => {
                 hands_out() && who != Who::Admin && !model.has_former_guest(space, &other)

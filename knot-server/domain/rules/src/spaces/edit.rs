@@ -243,6 +243,9 @@ pub async fn share(
     if user.id() == space.owner() {
         return Err(invalid(&format!("{} owns the space: choose another user", user.name)));
     }
+    if let Some(why) = guests::why_no_guest(&app.replica, &user) {
+        return Err(invalid(&format!("{} {why}", user.name)));
+    }
     check_template(app, &space, &user).await?;
     let id = user.id();
     if !space.is_shared_with(id) {

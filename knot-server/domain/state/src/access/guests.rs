@@ -5,7 +5,7 @@ use knot_facts::guests::{self, Obstacle};
 
 use super::{
     caller::Caller,
-    permissions::{is_only_guest, may_enter_all},
+    permissions::{is_only_guest, may_enter_all, refusal_of_outsider},
 };
 use crate::problem::{Code, Problem};
 
@@ -21,9 +21,7 @@ pub(super) fn obstacle(caller: &Caller, space: &Doc<Space>) -> Option<Obstacle> 
 /// Returns the problem for a user. `name` is what that user types to mean the space.
 pub(super) fn refusal(obstacle: Obstacle, name: &str) -> Problem {
     let detail = match obstacle {
-        Obstacle::Reserved(what) => format!(
-            "{name} {what}, and you may not use its template: ask an admin for one of the template's groups"
-        ),
+        Obstacle::Reserved(what) => refusal_of_outsider(name, what),
         Obstacle::EarlierStart => format!(
             "{name} has started with secrets, a network or old files that are not for you, so you can enter it only after its next start: \
              ask its owner, or end its programs with `knot space restart {name}`"

@@ -232,8 +232,10 @@ pub fn check_space(
     } else if caller.is_confined() {
         Err(confinement::refusal(what))
     } else if shares(caller, space) {
-        let detail =
-            format!("{name} is only shared with you, so you may not {what}: ask its owner");
+        let detail = match reserved_against(&caller.replica, space, caller.user) {
+            Some(reserved) if action.is_for_guests() => refusal_of_outsider(name, reserved),
+            _ => format!("{name} is only shared with you, so you may not {what}: ask its owner"),
+        };
         Err(Problem::new(Code::Forbidden, detail))
     } else if is_given || caller.out_of_scope.contains(permission) {
         let detail = format!("you may not {what}: {}", remedy(caller, permission));
@@ -245,6 +247,13 @@ pub fn check_space(
         );
         Err(Problem::new(Code::Forbidden, detail))
     }
+}
+
+/// Returns the message for a guest who may not use a space's template. `reserved` completes "the space …".
+pub(super) fn refusal_of_outsider(name: &str, reserved: &str) -> String {
+    format!(
+        "{name} {reserved}, and you may not use its template: ask an admin for one of the template's groups"
+    )
 }
 
 /// The state of the offer to give a space to a user.

@@ -123,7 +123,8 @@ async fn the_consent_ends_with_the_right_of_a_guest_whom_it_names() {
         end_grants(&server.replica, app.parse().unwrap()).await.unwrap();
         wait_until(&server.replica, || server.space(&app).is_apart()).await;
         if end == "template" {
-            bert.post(&format!("/spaces/{app}/start"), json!({})).await.problem("forbidden");
+            let refused = bert.post(&format!("/spaces/{app}/start"), json!({})).await;
+            assert!(refused.text.contains("you may not use its template"), "{}", refused.text);
         }
 
         if !["delete", "reset"].contains(&end) {
@@ -139,6 +140,10 @@ async fn the_consent_ends_with_the_right_of_a_guest_whom_it_names() {
         }
         anna.put(consent, json!({})).await.ok();
         assert_eq!(both(&server, &app), twice("annas"), "{end}");
+        if ["disable", "role", "template"].contains(&end) {
+            let refused = anna.post("/spaces/app/shares", json!({"user": "bert"})).await;
+            assert!(refused.text.contains("ask an admin"), "{end}: {}", refused.text);
+        }
         assert_eq!(server.space(&app).shared_with().count(), 0, "{end}");
         watcher.abort();
     }
