@@ -299,7 +299,7 @@ impl Core {
             }
             let writer = writer.get_or_insert_with(|| Writer::new(Self::random(rng)));
             puts = match keys::is_derived(doc.uuid) {
-                // The changes may be copied to the next document of the key, where this writer goes on without them.
+                // The changes may be copied to the next document of the key, where this writer continues without them.
                 true => writer.only_in(&doc.uuid, |writer| puts.resolve(fields, writer))?,
                 false => puts.resolve(fields, writer)?,
             };

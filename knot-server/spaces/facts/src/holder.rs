@@ -1,4 +1,4 @@
-//! Whom a secret belongs to.
+//! The user or the template that holds a secret.
 
 use knot_core::{
     id::Id,

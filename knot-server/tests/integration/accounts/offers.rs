@@ -221,6 +221,7 @@ async fn the_former_id_of_an_undeleted_user_ends_the_grants_of_the_present_one()
     let former = root.get("/users/bert").await.ok()["id"].as_str().unwrap().to_owned();
     root.delete("/users/bert").await.ok();
     root.post("/users/bert/undelete", json!({})).await.ok();
+    root.post("/users/bert/enable", json!({})).await.ok();
     fixture.offer_to("bert").await;
     anna.post(&format!("{space}/shares"), json!({"user": "bert"})).await.ok();
     anna.delete(&format!("{space}/transfer/{former}")).await.ok();

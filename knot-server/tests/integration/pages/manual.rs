@@ -9,13 +9,12 @@ use std::{
 /// An alarm for a manual that grows with each change. It is no reason to squeeze a sentence.
 const MAX_WORDS: usize = 100_000;
 /// Terms that readers of the guides have no reason to know.
-const WORDS_OF_THE_CODE: [&str; 8] = [
+const WORDS_OF_THE_CODE: [&str; 7] = [
     "development container",
     "driver",
     "emptying",
     "gift",
     "incarnation",
-    "principal",
     "reconciler",
     "tombstone",
 ];

@@ -49,8 +49,9 @@ impl Person {
         admin.put(&format!("/roles/{name}"), json!({"permissions": ["own-spaces"]})).await.ok();
         admin.put(&format!("/groups/{name}/roles/{name}"), json!(null)).await.ok();
         let invite = async |user: &str| {
+            let link = admin.post(&format!("/users/{user}/reset"), json!({})).await.ok();
             admin.post("/spaces/dev/shares", json!({"user": user})).await.ok();
-            admin.post(&format!("/users/{user}/reset"), json!({})).await.ok()
+            link
         };
         let cookies =
             visitor.choose_password(&invite(name).await, PASSWORD, "once").await.cookies();

@@ -112,7 +112,7 @@ async fn the_consent_ends_with_the_right_of_a_guest_whom_it_names() {
                 let file = format!("{TEMPLATE}groups: [team]\n");
                 let check =
                     root.post("/template-checks", json!({"file": file, "apply": true})).await;
-                assert!(check.text.contains("loses access to app"), "{}", check.text);
+                assert!(check.text.contains("loses access to 1 space (app)"), "{}", check.text);
                 root.apply(&file).await
             }
         }
