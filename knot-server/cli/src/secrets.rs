@@ -98,6 +98,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let request = AddSecret { name, kind, user, value, scope };
             let target = holder.all(routes::ADD_SECRET, routes::ADD_DEPLOY_KEY);
             let response: ApiResponse<Secret> = client.send(&target, Body::Json(&request)).await?;
+            response.value.effects.iter().for_each(|line| eprintln!("knot: {}", clean(line)));
             let Some(key) = &response.value.public_key else {
                 return context.output.show(&response.raw, |_| summary("Added", &response.value));
             };

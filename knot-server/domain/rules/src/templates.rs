@@ -2,7 +2,7 @@
 
 pub mod check;
 pub mod edit;
-pub(crate) mod effects;
+pub mod effects;
 mod names;
 pub mod outgoing;
 pub mod policy;

@@ -8,7 +8,7 @@
 //   data-ask                 id of a dialog to confirm first; data-name and the fields fill in its text
 //   data-once                the request is repeated after a lost response, and takes effect once (repeat.js)
 //   data-reveal              field of the response to show, as it is not shown again
-//   data-done                message after success
+//   data-done                message after success; the `effects` of the response follow it
 //   data-then                address to go to after success; `{id}` stands for that field of the response
 //   data-undo                path that undoes the request if it receives the same body
 //   data-draft               name under which the browser keeps unsaved input (drafts.js)
@@ -58,13 +58,13 @@ async function submit(form) {
     discardDraft(form);
     // The button stays busy until the next page is there.
     if (next) return await leave(next);
-    const { done, undo } = form.dataset;
+    const { done, effects, undo } = form.dataset;
     const body = collectBody(form);
     form.closest("[popover]")?.hidePopover();
     // The request has succeeded, so a failure to refresh the page is not reported.
     await refresh(form).catch(() => {});
     if (form.isConnected) form.reset();
-    announce(done, undo && "Undo", () => call("POST", undo, body));
+    announce([done, effects].filter(Boolean).join(" "), undo && "Undo", () => call("POST", undo, body));
   } catch (error) {
     showProblem(form, error);
   }
@@ -106,6 +106,7 @@ async function callApi(form, body, added = {}) {
   const query = String(new URLSearchParams(added));
   const request = method === "DELETE" ? [method, query ? `${path}?${query}` : path, undefined] : [method, path, body];
   const response = await (once === undefined ? call(...request) : callOnce(form, ...request));
+  form.dataset.effects = response?.effects?.join(" ") ?? "";
   if (secret) {
     form.closest("[popover]")?.hidePopover();
     await reveal([response[secret]].flat().join("\n"));

@@ -3,7 +3,7 @@
 //! A share can be made on a server that knows nothing of a start, and a template can change afterwards. So each entry
 //! asks again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
     generation::Generation,
@@ -106,6 +106,16 @@ pub fn has_lapsed_consent(replica: &Replica, space: &Space) -> bool {
 /// Returns the users whose shares are in force.
 pub fn present(replica: &Replica, space: &Space) -> BTreeSet<Id<User>> {
     space.shared_with().filter(|user| !is_former_guest(replica, space, *user)).collect()
+}
+
+/// Returns the [numbered shares](Space::numbered_shares) of the guests who may have the files of a space as they are now.
+/// Whatever keeps these files for later names these guests, because the right of another one may return.
+pub fn entitled(replica: &Replica, id: Id<Space>, space: &Space) -> BTreeMap<Id<User>, u64> {
+    let status = replica.shared_record::<SpaceStatus>(id, space.placement.server);
+    let has_reserved = status.is_some_and(|status| status.audience.has_reserved);
+    let mut guests = present(replica, space);
+    guests.retain(|guest| !has_reserved || closed_template(replica, space, *guest).is_none());
+    guests.into_iter().map(|guest| (guest, space.share_number(guest))).collect()
 }
 
 /// Returns whether a space starts without its previous changes and unused volumes, which can be older than a share.

@@ -240,7 +240,7 @@ async fn a_guest_gets_only_backups_that_began_after_the_share() {
             for body in [json!({}), json!({"name": "copy"})] {
                 let refused = bert.post(&format!("{list}/{backup}/restore"), body).await;
                 let problem = refused.problem("not_found").to_string();
-                assert!(problem.contains("from before dev was shared with you"), "{problem}");
+                assert!(problem.contains("you had no access to dev"), "{problem}");
             }
             for client in [&anna, &root] {
                 client.get(&format!("{list}/{backup}/directory?path=home")).await.ok();

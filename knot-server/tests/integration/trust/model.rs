@@ -44,6 +44,10 @@ impl Model<'_> {
             || !self.grants(Subject::Template, admits, |end| end == Apply(Groups::Team)).is_empty()
     }
 
+    pub(super) fn is_barred(&self, guest: Who) -> bool {
+        !self.is_active(guest) || !self.has_template(guest)
+    }
+
     pub(super) fn exists(&self, space: usize) -> bool {
         let last = self.known.of(Space(space)).rev().find_map(|event| match event.deed.verb {
             Create | Copy(_) | RestoreAs(_) | Undelete => Some(true),
@@ -110,13 +114,14 @@ impl Model<'_> {
             // A server can learn of the consent before it learns that the guest is back.
             Mood::Must => !event.precedes(consent) || event.shares_partition(consent),
         };
-        was_guest && (deeds.any(ends) || !self.is_active(guest) || !self.has_template(guest))
+        was_guest && (deeds.any(ends) || self.is_barred(guest))
     }
 
     /// Returns whether a space is still shared with somebody who has lost his right.
     pub(super) fn has_former_guest(&self, space: usize, guests: &Self) -> bool {
-        let is_barred = |guest| !self.is_active(guest) || !self.has_template(guest);
-        Who::USERS.into_iter().any(|one| is_barred(one) && !guests.shares(space, one).is_empty())
+        Who::USERS
+            .into_iter()
+            .any(|one| self.is_barred(one) && !guests.shares(space, one).is_empty())
     }
 
     /// Returns whether a start gives a space its secret parameter, and the network of its owner's other spaces.
@@ -177,8 +182,8 @@ impl Model<'_> {
     /// Returns whether somebody who enters a space reads one of its backups.
     pub(super) fn reads(&self, who: Who, backup: &Backup) -> bool {
         let is_of_owner = backup.owner == self.owner(backup.space);
-        let follows_share =
-            self.shares(backup.space, who).iter().any(|one| one.precedes(&backup.event));
+        let follows_share = !backup.barred[self.mood as usize].contains(&who)
+            && self.shares(backup.space, who).iter().any(|one| one.precedes(&backup.event));
         who == Who::Admin
             || (is_of_owner && (who == backup.owner || follows_share))
             || (who.user() == backup.owner && !self.is_must())

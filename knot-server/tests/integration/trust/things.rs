@@ -43,6 +43,8 @@ pub(super) struct Backup {
     pub(super) owner: Who,
     pub(super) event: Event,
     pub(super) files: [Markers; 2],
+    /// The users whose shares gave no access when the home wrote it.
+    pub(super) barred: [Vec<Who>; 2],
 }
 
 impl Space {
@@ -177,7 +179,15 @@ impl Things {
                     _ => files[Mood::Must as usize].clear(),
                 }
                 let owner = self.model(deed.via, Mood::May).owner(space);
-                self.backups.push(Backup { space, owner, event, files });
+                let barred = MOODS.map(|mood| {
+                    let home = self.model(Via::Home, mood);
+                    let rests = mood == Mood::Must && !home.is_active(owner);
+                    let is_barred = |who: &Who| rests || home.is_barred(*who);
+                    // The backup of a deletion is written later.
+                    let users = Who::USERS.into_iter().filter(|_| deed.verb == Verb::BackUp);
+                    users.filter(is_barred).collect()
+                });
+                self.backups.push(Backup { space, owner, event, files, barred });
             }
             Verb::Undelete
                 if self

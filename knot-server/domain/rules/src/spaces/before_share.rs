@@ -36,7 +36,7 @@ pub(super) fn check_backup(
     }
     let name = &space.name;
     let detail = format!(
-        "cannot open the backup: it can have files from before {name} was shared with you; ask its owner, or write \
+        "cannot open the backup: it can have files from a time when you had no access to {name}; ask its owner, or write \
          a new one with `knot backup now {name}` once the space has no unused volumes or previous changes"
     );
     Err(Problem::new(Code::NotFound, detail))
@@ -48,7 +48,7 @@ pub(super) fn check_restore(space: &Doc<Space>, snapshot: &Snapshot) -> Result<(
         return Ok(());
     }
     let detail = format!(
-        "cannot restore the backup into {}: its guests would get files from before the share; restore it into a new \
+        "cannot restore the backup into {}: its guests would get files from a time when they had no access; restore it into a new \
          space, or end the shares first",
         space.name
     );

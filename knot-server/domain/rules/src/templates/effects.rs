@@ -86,8 +86,7 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
         {
             outside.push(space.name.clone());
         }
-        let is_outsider = |guest| !may_use_template(&app.replica, guest, after);
-        if has_reserved && guests::present(&app.replica, space).into_iter().any(is_outsider) {
+        if has_reserved && has_outsider(app, space, after) {
             left.push(space.name.clone());
         }
         why.into_iter().for_each(|why| blocked.entry(why).or_default().push(space.name.clone()));
@@ -118,15 +117,42 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
             some_of(&outside)
         )
     });
-    let left = (!left.is_empty()).then(|| {
-        format!(
-            "A guest who may not use this template loses access to {}. A running space then restarts.",
-            some_of(&left)
-        )
-    });
+    let left = loss_sentence(&left);
     let rest = (all.count() > MAX_EXAMINED)
         .then(|| format!("Only the first {MAX_EXAMINED} spaces were examined."));
     blocked.chain(dropped).chain(reset).chain(outside).chain(left).chain(rest).collect()
+}
+
+fn has_outsider(app: &App, space: &Space, template: &Template) -> bool {
+    let mut guests = guests::present(&app.replica, space).into_iter();
+    guests.any(|guest| !may_use_template(&app.replica, guest, template))
+}
+
+fn loss_sentence(spaces: &[String]) -> Option<String> {
+    (!spaces.is_empty()).then(|| {
+        format!(
+            "A guest who may not use the template loses access to {}. A running space then restarts.",
+            some_of(spaces)
+        )
+    })
+}
+
+/// Returns a sentence if guests would lose access to a space once these templates have a secret.
+pub fn of_new_secret(app: &App, templates: &[Doc<Template>]) -> Option<String> {
+    let mut left = Vec::new();
+    for template in templates {
+        let all = Among::Template(template.id()).by_name(&app.replica).take(MAX_EXAMINED);
+        let spaces = all.iter().filter(|space| has_outsider(app, space, template));
+        left.extend(spaces.map(|space| space.name.clone()));
+    }
+    loss_sentence(&left)
+}
+
+/// Returns the same for the templates that use a variable.
+pub fn of_secret_variable(app: &App, variable: &str) -> Option<String> {
+    let mut templates = app.replica.list::<Template>();
+    templates.retain(|template| render::variables(template).contains_key(variable));
+    of_new_secret(app, &templates)
 }
 
 /// Returns a sentence for each system that the next start resets, among the spaces with a variable in an image's name.

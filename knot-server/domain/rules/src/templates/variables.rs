@@ -20,8 +20,6 @@ use knot_server_state::{
 };
 use uuid::Uuid;
 
-pub use super::effects::of_variable as effects;
-
 /// Maximum number of zones per variable.
 const MAX_ZONES: usize = 50;
 

@@ -373,7 +373,8 @@ pub fn own_account(app: &App, caller: &Caller) -> Result<Doc<User>, Problem> {
 
 /// Returns a user's name, or the id if this server does not know the user.
 pub fn user_name(app: &App, user: Id<User>) -> String {
-    app.replica.get(user).map_or_else(|| user.to_string(), |user| user.name.clone())
+    let known = app.replica.get(user).or_else(|| app.replica.deleted(user));
+    known.map_or_else(|| user.to_string(), |user| user.name.clone())
 }
 
 /// Returns the owner of a volume: that of its space, if it belongs to one.

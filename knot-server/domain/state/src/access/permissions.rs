@@ -184,10 +184,9 @@ pub fn scope_to_see(caller: &Caller) -> Option<String> {
 /// allowed.
 pub fn may(caller: &Caller, space: &Space, action: SpaceAction) -> bool {
     let shared = action.is_for_guests();
-    // The entry of such a guest is refused later, with the reason.
     let is_outsider = || reserved_against(&caller.replica, space, caller.user).is_some();
     owns(caller, space)
-        || (shared && shares(caller, space) && !(action == SpaceAction::Run && is_outsider()))
+        || (shared && shares(caller, space) && !is_outsider())
         || ((shared || action == SpaceAction::Delete) && has_created(caller, space))
         || (caller.may(Permission::SeeSpaces) && caller.may(action.permission()))
 }

@@ -4,7 +4,10 @@ use std::{future::ready, time::Duration};
 
 use knot_core::{
     id::{DocId, Id, Kind},
-    model::{Authority, Editor, Group, Role, Server, SessionKey, Space, Template, Token, User},
+    model::{
+        Authority, Editor, Group, Role, Secret, Server, SessionKey, Space, Template, Token, User,
+        Variable,
+    },
     replica::{Changed, Doc, Replica},
     schema::Entity as _,
 };
@@ -17,11 +20,13 @@ const RIGHTS: &[Kind] = &[
     Authority::KIND,
     Group::KIND,
     Role::KIND,
+    Secret::KIND,
     Server::KIND,
     SessionKey::KIND,
     Template::KIND,
     Token::KIND,
     User::KIND,
+    Variable::KIND,
 ];
 /// The documents on which it depends what a space offers, besides that space.
 const OFFERS: &[Kind] = &[Editor::KIND, Template::KIND];

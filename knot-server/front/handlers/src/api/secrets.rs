@@ -130,8 +130,10 @@ async fn add_to_template(
     PathParam(template): PathParam,
     Body(wanted): Body<AddSecret>,
 ) -> SecretResult {
-    let secret = Vault::open(&app, &caller, Some(&template))?.add(wanted).await?;
-    respond(&app, &caller, StatusCode::CREATED, &secret)
+    let vault = Vault::open(&app, &caller, Some(&template))?;
+    let (effects, secret) = (vault.effects(), vault.add(wanted).await?);
+    let shown = Secret { effects, ..secrets::show(&app, &secret).ok_or_else(Problem::internal)? };
+    Ok(caller.answer((StatusCode::CREATED, Json(shown)), &document_token(&secret)))
 }
 
 async fn edit_of_template(

@@ -9,7 +9,7 @@ use knot_server_http::http::{
     extract::PathParam,
     list::ListQuery,
 };
-use knot_server_rules::templates::variables;
+use knot_server_rules::templates::{effects, variables};
 use knot_server_state::{
     access::{
         Caller,
@@ -54,9 +54,11 @@ async fn set(
     PathParam(name): PathParam,
     Body(wanted): Body<SetVariable>,
 ) -> Result<WithToken<Json<Variable>>, Problem> {
+    let if_secret = effects::of_secret_variable(&app, &name);
     let committed = variables::set(&app, &caller, name, wanted).await?;
     let variable = app.replica.get(committed.id).ok_or_else(Problem::internal)?;
-    let effects = variables::effects(&app, &variable.name).await;
+    let mut effects = effects::of_variable(&app, &variable.name).await;
+    effects.extend(if_secret.filter(|_| variable.secret.is_some()));
     Ok(caller
         .answer(Json(Variable { effects, ..show(&app, &variable) }), &document_token(&variable)))
 }

@@ -365,8 +365,10 @@ impl Backup<'_> {
             BackupReason::Archived => owner.unwrap_or_else(|| last_owner(facts)),
             _ => facts.space.owner(),
         });
-        let guests =
-            if self.may_have_old_files() { BTreeMap::new() } else { facts.space.numbered_shares() };
+        let guests = match self.may_have_old_files() {
+            true => BTreeMap::new(),
+            false => knot_facts::guests::entitled(&self.context.replica, facts.id, &facts.space),
+        };
         // A repeated backup of archives has the same moment, and so takes the place of the earlier one.
         let time = earlier.map_or(time, |earlier| earlier.time);
         let good = facts

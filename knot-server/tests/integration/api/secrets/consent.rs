@@ -184,7 +184,10 @@ async fn a_server_removes_no_consent_until_it_has_caught_up() {
     let directory = tempfile::tempdir().unwrap();
     let freshness = DataFreshness::new(directory.path());
     assert!(!freshness.is_certain(&server.replica));
-    let watcher = tokio::spawn(end_lapsed_consents(server.replica.clone(), freshness.clone()));
+    let mut watcher = Box::pin(end_lapsed_consents(server.replica.clone(), freshness.clone()));
+    // Without its wait, this poll would queue the removal before the next edit.
+    assert!(futures_util::poll!(&mut watcher).is_pending());
+    let watcher = tokio::spawn(watcher);
     anna.patch("/spaces/app", json!({"description": "later"})).await.ok();
     assert!(server.space(&app).trusts_guests());
 

@@ -247,6 +247,7 @@ async fn a_guest_gets_nothing_that_a_template_reserves_for_its_groups() {
         "registry: {user: team, password: secret}\n",
         "environment: {KEY: '${{ .var.key }}'}\n",
         "deploy key",
+        "secret variable",
     ] {
         let server = start_server().await;
         let root = server.root().await;
@@ -262,7 +263,21 @@ async fn a_guest_gets_nothing_that_a_template_reserves_for_its_groups() {
 
         if gift == "deploy key" {
             let key = json!({"name": "deploy", "kind": "ssh-key", "scope": ["*"]});
-            root.post("/templates/dev/secrets", key).await.ok();
+            let effects =
+                root.post("/templates/dev/secrets", key).await.ok()["effects"].to_string();
+            assert!(effects.contains("loses access to 1 space (app)"), "{effects}");
+        } else if gift == "secret variable" {
+            let set = async |secret: bool| {
+                let wanted = json!({"value": "x", "secret": secret});
+                root.put("/variables/other", wanted).await.ok()["effects"].to_string()
+            };
+            set(false).await;
+            root.apply(&format!("{file}environment: {{KEY: '${{{{ .var.other }}}}'}}\n"))
+                .await
+                .ok();
+            assert_eq!(set(false).await, "null");
+            assert!(set(true).await.contains("loses access to 1 space (app)"));
+            assert_eq!(set(true).await, "null");
         } else {
             root.apply(&format!("{file}{gift}")).await.ok();
         }

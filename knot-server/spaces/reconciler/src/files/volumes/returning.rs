@@ -8,14 +8,18 @@ use knot_core::{
     model::{Space, SystemVolume, Template, User, Volume},
     replica::{Doc, EditError},
 };
-use knot_facts::{failure::Failure, guests::hides_old_files, volumes::old_files};
+use knot_facts::{
+    failure::Failure,
+    guests::{entitled, hides_old_files},
+    volumes::old_files,
+};
 
 use crate::context::Context;
 
 /// The kind of the subjects of these records. No document has this kind.
 const KIND: Kind = Kind::new("dropped-shares");
 
-/// The record: the [shares](Space::numbered_shares) at the time when a volume was dropped.
+/// The record: the [entitled] guests at the time when a volume was dropped.
 type Shares = BTreeMap<Id<User>, u64>;
 
 fn subject(volume: Id<Volume>) -> DocId {
@@ -25,13 +29,16 @@ fn subject(volume: Id<Volume>) -> DocId {
 /// Records which guests have had a volume that is being dropped.
 pub(super) async fn note_drop(
     context: &Context,
-    space: &Space,
+    space: &Doc<Space>,
     volume: Id<Volume>,
 ) -> Result<(), EditError> {
     if !hides_old_files(space) {
         return Ok(());
     }
-    context.replica.publish_record(subject(volume), &space.numbered_shares()).await
+    context
+        .replica
+        .publish_record(subject(volume), &entitled(&context.replica, space.id(), space))
+        .await
 }
 
 /// Refuses a start with this `template` if it would give guests such a volume.

@@ -63,7 +63,8 @@ impl Setup<'_> {
             dormant.displaced =
                 (next == Some(origin.key.as_str())).then(|| self.context.replica.now());
             dormant.key = origin.key;
-            dormant.guests = self.space.numbered_shares();
+            dormant.guests =
+                knot_facts::guests::entitled(&self.context.replica, self.space.id(), self.space);
             dormant
         }))
     }

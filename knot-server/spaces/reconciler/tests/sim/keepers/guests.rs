@@ -125,6 +125,27 @@ fn only_a_backup_that_begins_after_a_share_names_it() {
 }
 
 #[test]
+fn a_backup_does_not_name_a_guest_who_has_no_right_at_that_time() {
+    play(7, async |world| {
+        let guest = Id::from_uuid(Uuid::max());
+        save_on_the_only_keeper(world).await;
+        world.share(guest).await;
+        world.spread().await;
+        let before = world.back_up().await;
+        let demoted = world.replica().put::<User, _>(guest, world.author(), |user| {
+            user.set(User::name, "bert".to_owned());
+            Ok(())
+        });
+        demoted.await.unwrap();
+        world.spread().await;
+        settle_in(world, 2).await;
+        let meanwhile = world.back_up().await;
+        let is_open = [before, meanwhile].map(|one| follows_share(&world.doc(), guest, &one));
+        assert_eq!(is_open, [true, false]);
+    });
+}
+
+#[test]
 fn a_missing_volume_does_not_return_from_the_backup_of_a_former_owner() {
     play(7, async |world| {
         save_on_the_only_keeper(world).await;
