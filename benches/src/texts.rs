@@ -112,6 +112,10 @@ pub(crate) async fn measure(trace: &Path) -> BenchResult<()> {
     print_ratio("  that one, beside the first", old.median(), short.median());
     item.print("The same in an item of a list");
     print_ratio("  that one, beside the first", item.median(), short.median());
+    let (short, long) = (observe(1_000).await?, observe(1_000_000).await?);
+    short.print("A keystroke in 1 kB, until an observer shows it");
+    long.print("The same in 1 MB");
+    print_ratio("  the second, beside the first", long.median(), short.median());
     println!(
         "{KEYSTROKES} keystrokes in 49 kB: {} bytes on disk",
         type_into(own_text, 49_000, 0).await?.1
@@ -194,10 +198,7 @@ async fn type_into(text: Place, len: usize, earlier: usize) -> BenchResult<(Time
     let directory = tempfile::tempdir()?;
     let (service, replica) = open(directory.path())?;
     let (notes, mut times) = (replica.all::<Note>(), Times::default());
-    let words = String::from_iter(
-        (0..len).flat_map(|n| format!("{n} ").into_bytes()).take(len).map(char::from),
-    );
-    notes.upsert("post", move |note| *text(note) += &words).await?;
+    notes.upsert("post", move |note| *text(note) += &words(len)).await?;
     for first in (0..earlier).step_by(BATCH) {
         let places = (first..first + BATCH).map(move |n| n * 104_729 % len);
         notes
@@ -205,11 +206,42 @@ async fn type_into(text: Place, len: usize, earlier: usize) -> BenchResult<(Time
             .await?;
     }
     for n in 0..KEYSTROKES {
-        // Ten letters make a word.
-        let (at, began) = (n / 10 * 7_919 % len + n % 10, Instant::now());
+        let (at, began) = (place_of_keystroke(n, len), Instant::now());
         notes.edit("post", move |note| text(note).insert_str(at, "x")).await?;
         times.add(began);
     }
     service.stop().await;
     Ok((times, size(directory.path())?))
+}
+
+/// Returns the time from each keystroke until an observer has stored and shown it.
+async fn observe(len: usize) -> BenchResult<Times> {
+    let directory = tempfile::tempdir()?;
+    let node = Node::at(directory.path().join("member")).listen("127.0.0.1:0");
+    let node = node.with::<Note>().create().await?;
+    let (notes, mut times) = (node.all::<Note>(), Times::default());
+    notes.upsert("post", move |note| note.body += &words(len)).await?;
+    let ticket = node.invite_observer().of::<Note>().await?;
+    let observer = Observer::at(directory.path().join("observer")).with::<Note>();
+    let observer = observer.join(ticket).await?;
+    let shown = observer.all::<Note>();
+    let mut changes = shown.watch();
+    for n in 0..KEYSTROKES {
+        let (at, began) = (place_of_keystroke(n, len), Instant::now());
+        notes.edit("post", move |note| note.body.insert_str(at, "x")).await?;
+        while shown.get("post").is_none_or(|note| note.body.len() <= len + n) {
+            tokio::time::timeout(Duration::from_secs(10), changes.next()).await?;
+        }
+        times.add(began);
+    }
+    Ok(times)
+}
+
+fn words(len: usize) -> String {
+    (0..len).flat_map(|n| format!("{n} ").into_bytes()).take(len).map(char::from).collect()
+}
+
+/// Ten letters make a word.
+fn place_of_keystroke(n: usize, len: usize) -> usize {
+    n / 10 * 7_919 % len + n % 10
 }

@@ -1,14 +1,17 @@
 //! An observer's SQLite database: one row for each item, and one for its ticket and the members.
+//!
+//! A large document is followed by its patches, until they would be larger than the document.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     error::Error as StdError,
     fs::{self, File},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
-use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Row, params};
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Row, params, types::Value};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
 
@@ -18,7 +21,7 @@ use crate::{
     net::ObserverTicket,
     record::Record,
     store::sqlite::{Rewrite, error_code, run_statements},
-    sync::observing::{Item, Key, Members, Rules},
+    sync::observing::{Item, Key, Members, Patch, Rules},
     wire,
 };
 
@@ -35,9 +38,34 @@ const SETUP: &str = "
     BEGIN EXCLUSIVE;
     CREATE TABLE IF NOT EXISTS items (key BLOB PRIMARY KEY, body BLOB NOT NULL, sum BLOB NOT NULL);
     CREATE TABLE IF NOT EXISTS state (row INTEGER PRIMARY KEY, body BLOB NOT NULL, sum BLOB NOT NULL);
+    CREATE TABLE IF NOT EXISTS patches (
+        key BLOB, total INTEGER, body BLOB NOT NULL, sum BLOB NOT NULL, PRIMARY KEY (key, total)
+    ) WITHOUT ROWID;
     COMMIT;
     PRAGMA wal_checkpoint(TRUNCATE);
 ";
+
+/// Patches end with the row that they follow.
+const TRIGGERS: &str = "
+    CREATE TRIGGER IF NOT EXISTS item_written AFTER INSERT ON items
+        BEGIN DELETE FROM patches WHERE key = new.key; END;
+    CREATE TRIGGER IF NOT EXISTS item_removed AFTER DELETE ON items
+        BEGIN DELETE FROM patches WHERE key = old.key; END;
+";
+
+/// Adds a row of patches if the document has at least `?4` bytes, and is larger than all its patches.
+const APPEND: &str = "
+    INSERT INTO patches (key, total, body, sum)
+    SELECT key, earlier + length(?2), ?2, ?3
+    FROM items, (SELECT coalesce(max(total), 0) AS earlier FROM patches WHERE key = ?1)
+    WHERE key = ?1 AND length(body) >= max(?4, earlier + length(?2))
+";
+
+/// The size in bytes below which a document is always written whole, because that costs no more than a patch.
+const MIN_PATCHED_LEN: u32 = 16 << 10;
+
+/// The patches that lead from the stored state of each document to the new one.
+pub(super) type Patches = BTreeMap<Key, Vec<Patch>>;
 
 type Failure = Box<dyn StdError + Send + Sync>;
 
@@ -90,6 +118,7 @@ impl Database {
             let connection = Connection::open(&path)?;
             connection.busy_timeout(Duration::ZERO)?;
             run_statements(&connection, SETUP)?;
+            connection.execute_batch(TRIGGERS)?;
             Ok(Self { path: path.clone(), rewrite: Rewrite::read(&connection)?, connection })
         };
         match connect() {
@@ -114,10 +143,10 @@ impl Database {
     /// Passes on each intact item. Returns whether all items are intact.
     pub(super) fn items(&self, mut each: impl FnMut(Item)) -> Result<bool, Error> {
         let mut read = || -> Result<bool, Failure> {
-            let mut query = self.connection.prepare("SELECT rowid, body, sum FROM items")?;
+            let mut query = self.connection.prepare("SELECT rowid, key, body, sum FROM items")?;
             let (mut rows, mut damaged) = (query.query([])?, Vec::new());
             while let Some(row) = rows.next()? {
-                match decode(row) {
+                match self.patched(row)? {
                     Some(item) => each(item),
                     None => damaged.push(row.get::<_, i64>(0)?),
                 }
@@ -130,17 +159,44 @@ impl Database {
         read().map_err(|source| self.failed(source))
     }
 
+    /// Returns the item of a row after its patches; `None` if the row or one of the patches is damaged.
+    fn patched(&self, row: &Row<'_>) -> Result<Option<Item>, Failure> {
+        let Some(mut item) = decode(row) else { return Ok(None) };
+        let Item::Document { heads, view, .. } = &mut item else { return Ok(Some(item)) };
+        let select = "SELECT body, sum FROM patches WHERE key = ?1 ORDER BY total";
+        let mut query = self.connection.prepare_cached(select)?;
+        let mut rows = query.query([row.get::<_, Value>("key")?])?;
+        while let Some(row) = rows.next()? {
+            let Some(patches) = decode::<Vec<Patch>>(row) else { return Ok(None) };
+            for patch in patches {
+                if patch.base != *heads {
+                    return Ok(None);
+                }
+                patch.apply(Arc::make_mut(view));
+                *heads = patch.heads;
+            }
+        }
+        Ok(Some(item))
+    }
+
     /// Writes and removes items, and replaces the state, in one durable commit.
     pub(super) fn commit(
         &mut self,
-        items: &[Item],
+        (items, patches): (&[Item], &Patches),
         forgotten: &[Key],
         state: Option<&State>,
     ) -> Result<(), Error> {
         let mut write = || -> Result<(), Failure> {
             let tx = self.connection.transaction()?;
             for item in items {
-                let (key, body) = (wire::encode(&item.key())?, wire::encode(item)?);
+                let key = wire::encode(&item.key())?;
+                if let Some(body) = patches.get(&item.key()).map(wire::encode).transpose()? {
+                    let values = params![key, body, checksum(&body), MIN_PATCHED_LEN];
+                    if tx.prepare_cached(APPEND)?.execute(values)? > 0 {
+                        continue;
+                    }
+                }
+                let body = wire::encode(item)?;
                 tx.prepare_cached("REPLACE INTO items (key, body, sum) VALUES (?1, ?2, ?3)")?
                     .execute(params![key, body, checksum(&body)])?;
             }

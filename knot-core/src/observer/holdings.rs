@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    database::{Database, State},
+    database::{Database, Patches, State},
     status::Error,
 };
 use crate::{
@@ -83,7 +83,7 @@ impl Holdings {
                 state.complete.clear();
             }
             if stored.as_ref() != Some(&state) {
-                database.commit(&[], &[], Some(&state))?;
+                database.commit((&[], &Patches::new()), &[], Some(&state))?;
             }
         }
         let (unconfirmed, forgets_members, diverged) = Default::default();
@@ -169,8 +169,7 @@ impl Holdings {
         updates: Vec<Update>,
     ) -> Result<(), Refusal> {
         let (mut items, mut state, mut is_compared) = (BTreeMap::new(), None, false);
-        // The checksums of the items that result from patches.
-        let mut sums = BTreeMap::new();
+        let (mut patches, mut replaced) = (Patches::new(), BTreeSet::new());
         for update in updates {
             match update {
                 Update::Members { members, .. } => {
@@ -185,12 +184,13 @@ impl Holdings {
                     if let Some(unconfirmed) = &mut self.unconfirmed {
                         unconfirmed.remove(&item.key());
                     }
-                    sums.remove(&item.key());
+                    patches.remove(&item.key());
+                    replaced.insert(item.key());
                     items.insert(item.key(), item);
                 }
                 Update::Patch { patch } => {
                     if self.patch(&mut items, &patch) {
-                        sums.insert(Key::Document(patch.doc), patch.sum);
+                        patches.entry(Key::Document(patch.doc)).or_default().push(patch);
                     }
                 }
                 Update::Compared { awaited: 0 } => {
@@ -205,9 +205,9 @@ impl Holdings {
                 | Update::Compared { .. } => {}
             }
         }
-        for (key, sum) in sums {
-            if let Some(Item::Document { view, .. }) = items.get(&key)
-                && checksum(&view.fields) != sum
+        for (key, applied) in &patches {
+            if let Some(Item::Document { view, .. }) = items.get(key)
+                && applied.last().is_some_and(|last| last.sum != checksum(&view.fields))
             {
                 self.diverged.insert(key.kind());
                 return Err(Refusal::Unavailable(format!(
@@ -216,6 +216,7 @@ impl Holdings {
                 )));
             }
         }
+        patches.retain(|key, _| !replaced.contains(key));
         let items = Vec::from_iter(items.into_values());
         let known = state.as_ref().unwrap_or(&self.state);
         if let Some(&member) = known.members.keys.get(&from)
@@ -231,7 +232,7 @@ impl Holdings {
         if let Some(database) = &mut self.database
             && (!items.is_empty() || !forgotten.is_empty() || state.is_some())
         {
-            let committed = database.commit(&items, &forgotten, state.as_ref());
+            let committed = database.commit((&items, &patches), &forgotten, state.as_ref());
             committed.map_err(|error| Refusal::Unavailable(error.to_string()))?;
         }
         self.observed.show(items, &forgotten);

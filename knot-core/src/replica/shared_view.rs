@@ -13,6 +13,8 @@ use crate::{
 
 /// Larger views stay as they are, because decoding them would take too long.
 const MAX_PACKED_KEYS: usize = 256;
+/// The same for the size of the values in bytes. Long values take as much memory in either form.
+const MAX_PACKED_LEN: usize = 64 << 10;
 
 /// A view that clones share. Dereferencing it decodes a packed view, and keeps the result.
 #[derive(Clone, Debug)]
@@ -41,7 +43,8 @@ impl SharedView {
     pub(super) fn packed(self) -> Self {
         let Self::Plain(view) = &self else { return self };
         let has_conflicts = !view.conflicts.is_empty() || unseen::has_any(&view.fields);
-        if view.fields.len() > MAX_PACKED_KEYS || has_conflicts || view.unapplied > 0 {
+        let is_large = view.fields.len() > MAX_PACKED_KEYS || self.exceeds(MAX_PACKED_LEN);
+        if is_large || has_conflicts || view.unapplied > 0 {
             return self;
         }
         wire::encode(&view.fields).map_or(self, |fields| {

@@ -64,7 +64,7 @@ pub(super) fn names(fields: &[Layout]) -> BTreeSet<String> {
         let (suffixes, separator, members): (&[&str], &str, &[Layout]) = match form {
             Form::Field(..) | Form::Set(..) | Form::Map(..) => (&[""], "", &[]),
             Form::Counter => (&["+"], "", &[]),
-            Form::Text => (&[runs::MARK], "", &[]),
+            Form::Text => (&[runs::TEXT_MARK], "", &[]),
             Form::List(..) => (&["", "@"], "", &[]),
             Form::Nested(members) => (&[], ".", members.as_slice()),
             Form::StructList(members) => (&["", "@"], "@.", members.as_slice()),

@@ -19,7 +19,7 @@ pub(crate) use run::presence;
 pub(super) use sequence::Sequence;
 pub(crate) use splice::{Splice, differences};
 
-pub(crate) use super::item_keys::{TEXT_MARK as MARK, is_run};
+pub(crate) use super::item_keys::{TEXT_MARK, is_run};
 use super::{Fields, Scalar, Writer, item_keys::is_left_over, value::entries};
 
 /// An edit's changes to one text.
@@ -68,7 +68,7 @@ impl TextEdit {
 
 /// Returns the beginning of the keys of the text `name`, without the `/`.
 pub(crate) fn head(name: &str) -> String {
-    format!("{name}{MARK}")
+    format!("{name}{TEXT_MARK}")
 }
 
 /// Returns the characters of the text `name`.

@@ -13,6 +13,62 @@ use super::fixture::{Flag, PATIENCE, SECOND, Site, eventually, shows};
 
 nested! { struct Usage { calls: Counter, plan: Field<String> } }
 entity! { struct Meter("meter") { usage: Map<String, Nested<Usage>> } }
+entity! { struct Page("page") { body: Text } }
+
+/// Returns the sizes of all items and of all patches in a stopped observer's database.
+fn stored(directory: &std::path::Path) -> [u32; 2] {
+    let database = rusqlite::Connection::open(directory.join("observer.db")).unwrap();
+    ["items", "patches"].map(|table| {
+        let select = format!("SELECT coalesce(sum(length(body)), 0) FROM {table}");
+        database.query_row(&select, [], |row| row.get(0)).unwrap()
+    })
+}
+
+#[test]
+fn an_observer_stores_the_edits_of_a_long_text_and_not_the_text() {
+    quic::run(async {
+        let (schema, directory) = (Schema::new().with::<Page>(), tempdir().unwrap());
+        let site = Site::with(schema.with::<ObserverGrant>(), vec![Storage::Memory]).await;
+        let pages = site.0.replica(0).unwrap().all::<Page>();
+        pages.upsert("p", |page| page.body += &"word ".repeat(4_000)).await.unwrap();
+        let ticket = site.0.net(0).unwrap().invite_observer().of::<Page>().await.unwrap();
+        let at = || site.place(Observer::at(&directory).with::<Page>(), 1);
+        at().join(&ticket).await.unwrap().stop().await;
+        let is_equal = |observer: &Observer| {
+            observer.all::<Page>().get("p").as_deref() == pages.get("p").as_deref()
+        };
+        let follow = async |edits: usize| {
+            let observer = at().open().await.unwrap();
+            assert!(is_equal(&observer), "it reads its patches");
+            observer.wait_until_current(PATIENCE).await.unwrap();
+            for _ in 0..edits {
+                pages.edit("p", |page| page.body.insert_str(7, &"x".repeat(500))).await.unwrap();
+                assert!(eventually(|| is_equal(&observer)).await);
+            }
+            observer.stop().await;
+            stored(directory.path())
+        };
+        let [whole, _] = follow(0).await;
+        let [item, patches] = follow(3).await;
+        assert!(item == whole && (1_500..4_000).contains(&patches), "{item}, {patches}");
+        let [item, patches] = follow(40).await;
+        assert!(item > whole && (1..=item).contains(&patches), "{item}, {patches}");
+
+        let database = rusqlite::Connection::open(directory.path().join("observer.db")).unwrap();
+        database.execute("UPDATE patches SET sum = x'00'", []).unwrap();
+        drop(database);
+        let observer = at().open().await.unwrap();
+        assert!(eventually(|| is_equal(&observer)).await, "it fetches a damaged document again");
+        observer.stop().await;
+        assert!(follow(1).await[1] > 0);
+
+        let observer = at().open().await.unwrap();
+        pages.delete("p").await.unwrap();
+        assert!(eventually(|| is_equal(&observer)).await);
+        observer.stop().await;
+        assert_eq!(stored(directory.path())[1], 0);
+    });
+}
 
 #[test]
 fn one_addition_in_a_map_of_300_entries_takes_at_most_500_bytes() {
