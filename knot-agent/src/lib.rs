@@ -92,6 +92,7 @@ pub mod profile;
 pub mod program;
 pub mod pty;
 mod pulse;
+pub mod put_back;
 mod reception;
 mod revocation;
 pub mod script;

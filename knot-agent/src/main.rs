@@ -9,7 +9,7 @@ use std::{
 
 use knot_agent::{
     addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, git_http, git_ssh,
-    hosts, image_files, inside, launch, launch::Settings, name_server, ownership, probe,
+    hosts, image_files, inside, launch, launch::Settings, name_server, ownership, probe, put_back,
     service_start, session_leader, sessions, supervisor, system, trial, writers,
 };
 use knot_protocol::agent::SESSION_VARIABLE;
@@ -51,6 +51,8 @@ fn main() -> ExitCode {
         Some(first) if first == git_ssh::ARGUMENT => return git_ssh::run(arguments),
         Some(first) if first == addresses::STORE => return addresses::store(arguments),
         Some(first) if first == disk_usage::ARGUMENT => return disk_usage::run(arguments),
+        Some(first) if first == put_back::PUT_BACK => return put_back::run(arguments),
+        Some(first) if first == put_back::SHOW_FILE => return put_back::show(arguments),
         Some(first) if first == trial::ARGUMENT => return trial::run(arguments),
         Some(first) if first == gate::ARGUMENT => return gate::run(),
         Some(first) if first == gate::TUNNEL => return gate::tunnel(arguments),

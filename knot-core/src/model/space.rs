@@ -30,7 +30,7 @@ pub use self::{
     twins::RestoredCopy,
     volume::{Reattach, Volume},
 };
-use super::{Server, Template, Token, User, string_enum};
+use super::{Server, SnapshotRef, Template, Token, User, string_enum};
 use crate::{
     clock::Timestamp,
     generation::Generation,
@@ -262,7 +262,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 25) {
+    pub struct Space("space", 26) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -377,6 +377,10 @@ crate::entity! {
         given_volumes: Set<Id<Volume>>,
         /// The makers of shares, offers and shared ports, each with the number of takeovers that the maker's account had had.
         granted_by: Map<MadeGrant, u64> [RemovalWins],
+        /// The last `backup_request` that a restore has made, so that users can undo it.
+        undo_request: Field<u64> [LargestWins],
+        /// The volumes that get the files of a backup at the next start, by name.
+        volume_restores: Map<String, SnapshotRef>,
     }
 }
 

@@ -1,5 +1,7 @@
 //! `knot backup`: backs up the files of spaces, and gets them back.
 
+mod restore;
+
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -9,27 +11,29 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 use knot_api::routes::{self, Entry, Target};
 use knot_api::{
-    BackupDirectory, BackupEntry, Desired, RestoreBackup, Space, SpaceBackup, SpaceBackups,
+    BackupDirectory, BackupEntry, BackupVersion, BackupVersions, Space, SpaceBackup, SpaceBackups,
     counted, short, size,
 };
 use reqwest::Response;
 use serde_json::json;
 
-use super::client::{ApiResponse, Body, Client, EMPTY};
+use super::client::{ApiResponse, Client, EMPTY};
 use super::context::Context;
-use super::create;
 use super::download::Download;
 use super::failure::Failure;
+use super::moment;
 use super::progress::Progress;
-use super::spaces::{Wait, wait_and_print};
+use super::spaces::Wait;
 use super::text::{Cell, Colour, clean, table};
 use super::time::age;
-use super::wait::{Expectation, Goal};
 
 /// How often to ask for the result of a backup.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The name for the newest backup.
+const LATEST: &str = "latest";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -40,38 +44,32 @@ pub(crate) enum Command {
         #[command(flatten)]
         wait: Wait,
     },
-    /// List the backups of a space
+    /// List the backups of a space, or the versions of one of its files
     #[command(visible_alias = "list")]
     Ls {
         /// Name or id of the space
         space: String,
+        /// File or directory, such as src/main.rs; lists only the backups in which it differs
+        path: Option<String>,
     },
     /// List a directory in a backup
     Files {
         #[command(flatten)]
         from: Backup,
-        /// Directory, such as home or volumes/data [default: the top]
+        /// Directory, such as src, /etc or volumes/data [default: the top of the backup]
         path: Option<String>,
     },
     /// Get one file out of a backup
     Get {
         #[command(flatten)]
         from: Backup,
-        /// File, such as home/notes.txt
+        /// File, such as src/main.rs or /etc/motd
         path: String,
         /// New file to write, or - for stdout [default: the file's name]
         to: Option<PathBuf>,
     },
-    /// Replace the files of a space by those of a backup, and archive the current ones
-    Restore {
-        #[command(flatten)]
-        from: Backup,
-        /// Start a new space with this name and the backup's files instead
-        #[arg(long, value_name = "NAME")]
-        new: Option<String>,
-        #[command(flatten)]
-        wait: Wait,
-    },
+    /// Bring back all files of a space, a volume, or one file or directory; each restore can be undone
+    Restore(restore::Restore),
 }
 
 /// Selects a backup.
@@ -80,14 +78,69 @@ pub(crate) struct Backup {
     /// Name or id of the space
     space: String,
     /// Id of the backup, or latest for the newest one; earlier ones supply the files that it could not read
-    #[arg(long, short, visible_alias = "snapshot", value_name = "ID", default_value = "latest")]
+    #[arg(long, short, visible_alias = "snapshot", value_name = "ID", default_value = LATEST)]
     backup: String,
+    /// Use the last backup up to this local time, such as 14:00, yesterday, "2 hours ago" or "2027-01-08 14:00"
+    #[arg(long, value_name = "TIME", conflicts_with = "backup")]
+    at: Option<String>,
 }
 
 impl Backup {
     fn target(&self, entry: Entry<2>) -> Target {
         entry.at([&self.space, &self.backup])
     }
+
+    /// Replaces a time by the id of its backup, and says which one that is.
+    async fn resolve(mut self, context: &Context, client: &Client) -> Result<Self, Failure> {
+        let Some(text) = self.at.take() else { return Ok(self) };
+        let at = moment::parse(&text, &ZonedDateTime::now()).map_err(Failure::usage)?;
+        let all: SpaceBackups = client.get(&routes::LIST_BACKUPS.at([&self.space])).await?.value;
+        // Archived files are older than the time of their backup.
+        let states = Vec::from_iter(all.backups.into_iter().filter(|one| one.reason != "archived"));
+        let is_in_time =
+            |one: &&SpaceBackup| one.time.parse().is_ok_and(|time: Timestamp| time <= at);
+        let found = states.iter().find(is_in_time).ok_or_else(|| {
+            let oldest =
+                states.last().map(|one| format!("; the oldest is of {}", local(&one.time)));
+            let (space, at) = (clean(&self.space), local(&at.to_string()));
+            Failure::operation(format!(
+                "{space} has no backup up to {at}{}",
+                oldest.unwrap_or_default()
+            ))
+        })?;
+        self.choose(context, &found.id, &found.time);
+        Ok(self)
+    }
+
+    fn choose(&mut self, context: &Context, id: &str, time: &str) {
+        if context.shows_progress() {
+            eprintln!("Using backup {} of {}", clean(&short(id)), local(time));
+        }
+        id.clone_into(&mut self.backup);
+    }
+
+    async fn versions(
+        &self,
+        client: &Client,
+        path: &str,
+    ) -> Result<ApiResponse<BackupVersions>, Failure> {
+        let target = self.target(routes::LIST_VERSIONS);
+        let response: ApiResponse<BackupVersions> =
+            client.query(&target, &[("path", path)]).await?;
+        if response.value.versions.is_empty() {
+            let (space, path) = (clean(&self.space), clean(path));
+            return Err(Failure::operation(format!(
+                "no backup of {space} has {path}: a relative path begins where its terminals open; see `knot backup files {space} .`"
+            )));
+        }
+        Ok(response)
+    }
+}
+
+/// Returns a time of the API in this machine's zone, as `--at` takes it.
+fn local(time: &str) -> String {
+    let zoned = time.parse().map(|time: Timestamp| time.to_zoned_datetime(TimeZone::system()));
+    zoned.map_or_else(|_| clean(time), |zoned| zoned.strftime("%F %T").to_string())
 }
 
 /// Runs a subcommand.
@@ -95,12 +148,16 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     let client = context.client()?;
     match command {
         Command::Now { space, wait } => now(context, &client, &space, &wait).await,
-        Command::Ls { space } => list(context, &client, &space).await,
+        Command::Ls { space, path: None } => list(context, &client, &space).await,
+        Command::Ls { space, path: Some(path) } => versions(context, &client, space, &path).await,
         Command::Files { from, path } => {
+            let from = from.resolve(context, &client).await?;
             files(context, &client, from, &path.unwrap_or_default()).await
         }
-        Command::Get { from, path, to } => get(context, &client, &from, &path, to).await,
-        Command::Restore { from, new, wait } => restore(context, &client, &from, new, &wait).await,
+        Command::Get { from, path, to } => {
+            get(context, &client, &from.resolve(context, &client).await?, &path, to).await
+        }
+        Command::Restore(options) => restore::run(context, &client, options).await,
     }
 }
 
@@ -161,32 +218,63 @@ async fn list(context: &Context, client: &Client, space: &str) -> Result<(), Fai
     let SpaceBackups { backups, disabled, progress, failure, .. } = response.value;
     let row = |backup: &SpaceBackup| {
         let state = match backup.complete {
+            _ if backup.refusal.is_some() => Cell::coloured("unavailable", Some(Colour::Bad)),
             true => "complete".into(),
             false => Cell::coloured("incomplete", Some(Colour::Bad)),
         };
         [
             short(&backup.id).into(),
-            backup.time.as_str().into(),
+            local(&backup.time).into(),
             age(&backup.time, response.now).into(),
             backup.reason.as_str().into(),
             backup.files.to_string().into(),
             size(backup.size).into(),
             state,
             backup.keeper.as_deref().unwrap_or("store").into(),
+            backup.kept().into(),
         ]
     };
     context.output.show(&response.raw, |colour| {
-        let heading = ["ID", "TIME", "AGE", "REASON", "FILES", "SIZE", "STATE", "PLACE"];
+        let heading = ["ID", "TIME", "AGE", "REASON", "FILES", "SIZE", "STATE", "PLACE", "KEPT AS"];
         let mut text = match backups.is_empty() {
             true => "The space has no backups that you can use\n".to_owned(),
             false => table(heading, backups.iter().map(row).collect(), colour),
         };
         let notes = backups.iter().filter(|backup| !backup.complete).map(incomplete);
-        let notes = notes.chain(failure.map(|cause| format!("the last backup failed: {cause}")));
+        let mut refusals = Vec::from_iter(backups.iter().filter_map(|one| one.refusal.clone()));
+        refusals.dedup();
+        let notes = notes
+            .chain(refusals)
+            .chain(failure.map(|cause| format!("the last backup failed: {cause}")));
         let notes =
             notes.chain(progress.map(|progress| format!("a backup is running: {progress}")));
         text.extend(notes.chain(disabled).map(|note| format!("Note: {}\n", clean(&note))));
         text
+    })
+}
+
+async fn versions(
+    context: &Context,
+    client: &Client,
+    space: String,
+    path: &str,
+) -> Result<(), Failure> {
+    let from = Backup { space, backup: LATEST.to_owned(), at: None };
+    let response = from.versions(client, path).await?;
+    let row = |BackupVersion { backup, time, entry }| {
+        let (size, modified) = (entry.size.map(size), entry.modified.as_deref().map(local));
+        [
+            short(&backup),
+            local(&time),
+            age(&time, response.now),
+            size.unwrap_or_default(),
+            modified.unwrap_or_default(),
+        ]
+        .map(Cell::from)
+    };
+    let rows = response.value.versions.into_iter().map(row).collect();
+    context.output.show(&response.raw, |colour| {
+        table(["ID", "TIME", "AGE", "SIZE", "MODIFIED"], rows, colour)
     })
 }
 
@@ -210,7 +298,7 @@ async fn files(
             (_, Some(target)) => format!("{} -> {target}", entry.name),
             _ => entry.name,
         };
-        [Some(name), entry.size.map(size), entry.modified]
+        [Some(name), entry.size.map(size), entry.modified.as_deref().map(local)]
             .map(|text| text.unwrap_or_default().into())
     };
     context.output.show(&json!({ "backup": from.backup, "entries": entries }), |colour| {
@@ -261,31 +349,4 @@ async fn copy(
         }
     }
     Ok(copied)
-}
-
-async fn restore(
-    context: &Context,
-    client: &Client,
-    from: &Backup,
-    name: Option<String>,
-    wait: &Wait,
-) -> Result<(), Failure> {
-    let before: Space = client.get(&routes::GET_SPACE.at([&from.space])).await?.value;
-    let expectation = match name {
-        Some(_) => Expectation::new(Goal::Running, None),
-        None => Expectation::new(Goal::Restarted, Some(&before)),
-    };
-    let (target, request) = (from.target(routes::RESTORE_BACKUP), RestoreBackup { name });
-    let space: ApiResponse<Space> = match request.name {
-        Some(_) => create::space(client, &target, &request, None).await?,
-        None => client.send(&target, Body::Json(&request)).await?,
-    };
-    let name = clean(&space.value.name);
-    if space.value.desired != Desired::Running {
-        return context.output.show(&space.raw, |_| {
-            format!("{name} gets the files at its next start: `knot space start {name}`\n")
-        });
-    }
-    let progress = Progress::new(&name, context.shows_progress());
-    wait_and_print(context, client, expectation, space, wait, progress).await
 }

@@ -65,6 +65,7 @@ mod login;
 mod logs;
 mod mcp;
 mod mistyped;
+mod moment;
 mod notifications;
 mod offers;
 mod output;

@@ -31,6 +31,13 @@ pub const MAX_DEPTH: usize = 256;
 /// Maximum number of entries and problems in a tree.
 pub const MAX_ENTRIES: usize = 10_000_000;
 
+/// The program of a command that runs the agent's own executable.
+pub const OWN_PROGRAM: &str = "/proc/self/exe";
+/// The argument with which the agent unpacks a `tar` archive from stdin. The directory follows, and can be `~`.
+pub const PUT_BACK: &str = "put-back";
+/// The argument with which the agent prints a file, or nothing if there is none. The path follows, and can begin with `~`.
+pub const SHOW_FILE: &str = "show-file";
+
 /// A request about the trees of a space. An [`Answer`](super::Answer) follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {

@@ -139,6 +139,7 @@ impl Space {
     pub fn restore(edit: &mut Edit<'_, Self>, home: ServerId, snapshot: SnapshotRef) {
         let placement = edit.next_placement(home);
         edit.set(Self::placement, placement);
+        edit.retain_keys(Self::volume_restores, |_| false);
         Self::replace_volumes(edit, placement, Source::Snapshot(snapshot));
     }
 

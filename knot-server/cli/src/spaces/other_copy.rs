@@ -60,7 +60,10 @@ pub(super) async fn fetch(
              `knot backup ls {name}` and `knot volume ls`"
         )));
     };
-    let request = RestoreBackup { name: Some(new.unwrap_or_else(|| copy.new_name(&space.name))) };
+    let request = RestoreBackup {
+        name: Some(new.unwrap_or_else(|| copy.new_name(&space.name))),
+        ..RestoreBackup::default()
+    };
     let target = routes::RESTORE_BACKUP.at([name, backup]);
     let created: ApiResponse<Space> = create::space(&client, &target, &request, None).await?;
     let name = clean(&created.value.name);

@@ -30,7 +30,7 @@ pub struct SpaceBackup {
     pub keeper: Option<String>,
     /// When the backup began.
     pub time: String,
-    /// What led to it: `changed`, `scheduled`, `requested`, `stopped`, `deleted` or `archived`.
+    /// What led to it: `changed`, `scheduled`, `requested`, `before-restore`, `stopped`, `deleted` or `archived`.
     pub reason: String,
     /// The number of files.
     pub files: u64,
@@ -42,6 +42,37 @@ pub struct SpaceBackup {
     pub complete: bool,
     /// Why the backup is incomplete. Empty for callers who may not enter the space.
     pub problems: Vec<String>,
+    /// Why the backup stays, such as `latest` or `daily`. Without a reason, it is about to be removed.
+    #[serde(default)]
+    pub kept_as: Vec<String>,
+    /// Why the caller cannot open the backup now, although the caller may enter the space.
+    #[serde(default)]
+    pub refusal: Option<String>,
+}
+
+impl SpaceBackup {
+    /// Returns the main reason why the backup stays, for a table.
+    pub fn kept(&self) -> &str {
+        self.kept_as.first().map_or("expiring", String::as_str)
+    }
+}
+
+/// The versions of a file or a directory in the backups of a space.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupVersions {
+    /// The versions, newest first.
+    pub versions: Vec<BackupVersion>,
+}
+
+/// One version of a file or a directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupVersion {
+    /// The id of the last backup that has it.
+    pub backup: String,
+    /// When that backup began.
+    pub time: String,
+    /// The file or the directory.
+    pub entry: BackupEntry,
 }
 
 /// One page of a directory in a backup.
@@ -71,11 +102,20 @@ pub struct BackupEntry {
     pub modified: Option<String>,
 }
 
-/// The space that gets the files of a backup.
+/// The files of a backup to restore, and the space that gets them. It has at most one of its fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreBackup {
     /// The name of a new space, which is started. By default, the backup's own space gets the files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// One file or directory to put back into the running space. Files that the backup lacks stay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The names of the only volumes to replace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
+    /// The only service whose volumes are replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
 }

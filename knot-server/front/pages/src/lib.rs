@@ -92,8 +92,8 @@ pub use second_factor::{QrImage, SecondFactorPage};
 pub use servers::{ServerPage, ServersPage};
 pub use sign_in::{SignInCodePage, SignInPage};
 pub use space::{
-    BackupsTab, Dependency, LogsTab, MoveTargets, OverviewTab, SettingsTab, SharingTab, SpacePage,
-    StartProgress, Tab,
+    BackupContent, BackupPart, BackupsTab, Dependency, LogsTab, MoveTargets, OpenedBackup,
+    OverviewTab, SettingsTab, SharingTab, SpacePage, StartProgress, Tab,
 };
 pub use space_row::{Gauge, Load, SpaceRights, SpaceRow};
 pub(crate) use spaces::PAGE_LEN;

@@ -1,5 +1,6 @@
 //! The pages of a space: a header, and one of its tabs.
 
+pub(super) mod backups;
 mod chart;
 mod log;
 pub(super) mod overview;
@@ -20,7 +21,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use knot_api::{
-    BackupDirectory, GenerationLogs, SpaceBackups,
+    GenerationLogs,
     ports::{Access, Ports},
     review::Review,
     terminals::Terminal,
@@ -48,7 +49,6 @@ use knot_server_views::{
     feed::item::SpaceItem,
     spaces::{
         SpaceViews,
-        backups::{self, files::FileQuery},
         diagnostics::{self, LogKind, LogQuery},
         second_copy,
     },
@@ -71,6 +71,7 @@ use super::{
     visitor::Visitor,
 };
 
+pub use backups::{BackupContent, BackupPart, BackupsTab, OpenedBackup};
 pub use start::StartProgress;
 
 /// `/spaces/{id}`, and the tabs below it.
@@ -190,29 +191,6 @@ pub struct LogsTab {
     pub earlier: Vec<String>,
     /// The generation and the text of the log, or why there is none.
     pub log: Result<(String, String), String>,
-}
-
-/// The backups of a space.
-#[derive(Clone, Debug)]
-pub struct BackupsTab {
-    /// All backups.
-    pub list: SpaceBackups,
-    /// Whether the user may replace the space's files.
-    pub may_replace: bool,
-    /// The path and the entries of the directory that the page shows instead of the list.
-    pub directory: Option<(String, BackupDirectory)>,
-}
-
-impl BackupsTab {
-    /// Returns each name in a path, with the path up to that name.
-    fn steps(path: &str) -> Vec<(&str, String)> {
-        let mut walked = String::new();
-        let step = |name| {
-            walked = format!("{walked}/{name}");
-            (name, walked.clone())
-        };
-        path.split('/').filter(|name| !name.is_empty()).map(step).collect()
-    }
 }
 
 /// The users of a space and of its ports.
@@ -397,28 +375,4 @@ pub(super) async fn activity(
     let query = Query { before, fields: true, ..Query::default() };
     let tab = activity::of_space(&app, &visit.visitor.caller, &visit.space, query).await;
     visit.show(&app, tab.map(Tab::Activity)).await
-}
-
-pub(super) async fn backups(State(app): State<App>, visit: SpaceVisit) -> Response {
-    let tab = backups_tab(&app, &visit);
-    visit.show(&app, Ok(Tab::Backups(tab))).await
-}
-
-pub(super) async fn backup(
-    State(app): State<App>,
-    visit: SpaceVisit,
-    PathParam((key, backup)): PathParam<(String, String)>,
-    QueryParams(query): QueryParams<FileQuery>,
-) -> Response {
-    let read = backups::files::directory(&app, &visit.visitor.caller, &key, &backup, &query).await;
-    let tab = read.map(|(_, directory)| BackupsTab {
-        directory: Some((query.path, directory)),
-        ..backups_tab(&app, &visit)
-    });
-    visit.show(&app, tab.map(Tab::Backups)).await
-}
-
-fn backups_tab(app: &App, visit: &SpaceVisit) -> BackupsTab {
-    let list = backups::show(app, &visit.visitor.caller, &visit.space);
-    BackupsTab { list, may_replace: visit.may(SpaceAction::Volumes), directory: None }
 }

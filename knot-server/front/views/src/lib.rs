@@ -10,6 +10,7 @@ pub mod feed;
 pub mod groups;
 pub mod keys;
 pub mod limits;
+mod line_diff;
 pub mod live;
 pub mod offers;
 pub mod ports;

@@ -1,6 +1,5 @@
 //! Templates, and their files.
 
-pub mod diff;
 pub mod revisions;
 
 use knot_api::{InvalidField, InvalidMerge, Template, TemplateParameter};

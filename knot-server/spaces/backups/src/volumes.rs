@@ -24,6 +24,7 @@ pub mod newer_work;
 mod node;
 mod on_keepers;
 mod outbox;
+mod packing;
 mod pipe;
 mod pruning;
 mod read;
@@ -37,6 +38,7 @@ mod soundness;
 mod tests;
 mod upkeep;
 mod verify;
+mod versions;
 mod view;
 mod write;
 

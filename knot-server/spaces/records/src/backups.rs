@@ -23,6 +23,8 @@ string_enum! {
         Changed = "changed",
         /// A user asked for it.
         Requested = "requested",
+        /// A restore was about to replace a part of the files.
+        BeforeRestore = "before-restore",
         /// The space had stopped.
         Stopped = "stopped",
         /// The space was deleted.

@@ -104,7 +104,7 @@ async fn only_users_who_may_enter_a_space_read_its_backups() {
     for (path, expected) in [
         ("home", "`home` is a directory"),
         ("home/none", "has no file `home/none`: see"),
-        ("page.html", "paths begin with"),
+        ("page.html", "write the whole path"),
     ] {
         let refused = anna.get(&format!("/spaces/{space}/backups/{id}/file?path={path}")).await;
         let problem = refused.problem("not_found").to_string();

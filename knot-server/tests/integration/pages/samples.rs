@@ -11,10 +11,10 @@ use knot_api::{
 use knot_server_http::html::LocalPath;
 use knot_server_monitoring::health::{Contact, Overview, ServerOverview};
 use knot_server_pages::{
-    Allowed, ArrivalPage, BackupsTab, ChosenTemplate, Chrome, Conflict, ConflictingValue,
-    ErrorPage, Gauge, Listing, NewSpacePage, ParameterField, RunningSpace, ServerChoice,
-    ServersPage, SignInPage, Tab, TerminalPage, VariableRow, VariablesPage, Viewer, VolumeLocation,
-    VolumesPage,
+    Allowed, ArrivalPage, BackupContent, BackupPart, BackupsTab, ChosenTemplate, Chrome, Conflict,
+    ConflictingValue, ErrorPage, Gauge, Listing, NewSpacePage, OpenedBackup, ParameterField,
+    RunningSpace, ServerChoice, ServersPage, SignInPage, Tab, TerminalPage, VariableRow,
+    VariablesPage, Viewer, VolumeLocation, VolumesPage,
 };
 use spaces::{choice, details, volumes};
 
@@ -193,9 +193,13 @@ pub(crate) fn every_page() -> Vec<String> {
     pages
 }
 
-fn space_backups() -> [String; 2] {
+fn space_backups() -> [String; 4] {
     let text = || HOSTILE.to_owned();
-    let backups = vec![SpaceBackup { problems: vec![text()], ..SpaceBackup::default() }];
+    let backups = vec![SpaceBackup {
+        problems: vec![text()],
+        refusal: Some(text()),
+        ..SpaceBackup::default()
+    }];
     let list = SpaceBackups { backups, failure: Some(text()), ..SpaceBackups::default() };
     let entry = |kind: &str| BackupEntry {
         name: text(),
@@ -205,8 +209,33 @@ fn space_backups() -> [String; 2] {
     };
     let entries = ["directory", "file", "symlink"].map(entry).into();
     let directory = BackupDirectory { backup: String::new(), entries, next: Some(3) };
-    [None, Some((text(), directory))].map(|directory| {
-        let tab = BackupsTab { list: list.clone(), may_replace: true, directory };
+    let part = BackupPart {
+        path: text(),
+        name: text(),
+        what: text(),
+        size: 1,
+        request: Some(("service", text())),
+    };
+    let version = knot_api::BackupVersion { backup: text(), ..Default::default() };
+    let file = BackupContent::File(BackupEntry::default(), Ok(text()), vec![version]);
+    [
+        None,
+        Some(BackupContent::Parts(vec![part])),
+        Some(BackupContent::Directory(directory)),
+        Some(file),
+    ]
+    .map(|content| {
+        let opened = content.map(|content| OpenedBackup {
+            id: String::new(),
+            path: text(),
+            in_space: Some(text()),
+            steps: Vec::from_iter(
+                (!matches!(content, BackupContent::Parts(_))).then(|| (text(), text())),
+            ),
+            content,
+        });
+        let tab =
+            BackupsTab { list: list.clone(), may_replace: true, opened, problem: Some(text()) };
         rendered(&details(Observed::Running, Tab::Backups(tab)))
     })
 }

@@ -266,6 +266,19 @@ impl Site for Servers {
         runtime.block_on(async {
             if !*is_split {
                 sync(cluster).await;
+                // Fingerprints do not cover the content of a deleted document.
+                for (id, server) in ids
+                    .spaces
+                    .iter()
+                    .flatten()
+                    .flat_map(|id| [(*id, &cluster.a), (*id, &cluster.b)])
+                {
+                    server
+                        .replica
+                        .wait_for_last_state(id.into(), Duration::from_secs(10))
+                        .await
+                        .unwrap();
+                }
             }
             for (number, all) in ids.spaces.iter().enumerate() {
                 for &id in all {

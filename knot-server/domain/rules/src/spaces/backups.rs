@@ -1,8 +1,13 @@
 //! The rules for the backups of a space: who may request, read and restore them.
 
+mod checkpoint;
+pub mod paths;
+pub mod put_back;
+pub mod volumes;
+
 use knot_backups::{
     keepers::keeper_of,
-    volumes::{self, Reader, catalogue},
+    volumes::{Error, Reader, catalogue},
 };
 use knot_core::{
     model::{DesiredState, SnapshotRef, Space},
@@ -16,6 +21,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
+use self::paths::Paths;
 use super::{
     before_share, change, duplicate, former_owners, keeper_reach,
     lifecycle::{self, Created, FirstFiles},
@@ -26,13 +32,58 @@ use super::{
 };
 
 /// The name for the newest backup.
-const LATEST: &str = "latest";
+pub const LATEST: &str = "latest";
+
+/// Why a backup is requested.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    User,
+    /// Such a backup runs no commands of the template, and displaces none that a user has asked for.
+    Restore,
+}
+
+/// A path in a backup that the caller may read.
+pub struct Readable {
+    /// The space.
+    pub space: Doc<Space>,
+    /// The backup.
+    pub snapshot: Snapshot,
+    /// The paths of the space.
+    pub paths: Paths,
+    /// The path in the backup.
+    pub path: Vec<u8>,
+    /// The path as the user has typed it.
+    typed: String,
+}
+
+impl Readable {
+    /// Returns the problem for a read that has failed.
+    pub fn problem(&self, app: &App, error: &Error) -> Problem {
+        let Error::NotFound(what, _) = error else {
+            return problem(app, &self.snapshot.reference, error);
+        };
+        let (name, typed) = (&self.space.name, &self.typed);
+        let detail = format!(
+            "the backup has no {what} `{typed}`: see which ones have it with `knot backup ls {name} PATH`"
+        );
+        Problem::new(Code::NotFound, detail)
+    }
+}
 
 /// Asks the home to back up a space now. The caller may start the space.
 pub async fn request(
     app: &App,
     caller: &Caller,
     space: &Doc<Space>,
+) -> Result<Committed<Space>, Problem> {
+    request_for(app, caller, space, Occasion::User).await
+}
+
+async fn request_for(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    occasion: Occasion,
 ) -> Result<Committed<Space>, Problem> {
     if let Some(why) = why_disabled(app, space) {
         return Err(Problem::new(Code::NotSupported, why));
@@ -47,7 +98,12 @@ pub async fn request(
     check_home(app, space)?;
     let served = catalogue::served(&app.replica, space.id());
     let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
-        edit.set(Space::backup_request, edit.backup_request.max(served).saturating_add(1));
+        let does_user_wait = edit.backup_request > served.max(edit.undo_request);
+        let number = edit.backup_request.max(served).saturating_add(1);
+        edit.set(Space::backup_request, number);
+        if occasion == Occasion::Restore && !does_user_wait {
+            edit.set(Space::undo_request, number);
+        }
         Ok(())
     });
     Ok(edit.await?)
@@ -65,17 +121,7 @@ pub async fn restore(
     key: &str,
     backup: &str,
 ) -> Result<Committed<Space>, Problem> {
-    let space = Lookup::new(app).find_to_enter(caller, key)?;
-    let snapshot = find(app, caller, &space, backup)?;
-    let space = to_change(app, caller, key, SpaceAction::Volumes)?;
-    before_share::check_restore(&space, &snapshot)?;
-    check_home(app, &space)?;
-    duplicate::check_not_copied(app, &space)?;
-    keeper_reach::check(app, &snapshot.reference)?;
-    check_can_restart(app, &space, space.placement.server).await?;
-    check_with_home(app, &space).await?;
-    // A space must not give up its files for a backup that does not open.
-    open(app, caller, &snapshot.reference).await?;
+    let (space, snapshot) = find_to_restore(app, caller, key, backup).await?;
     let work = newer_work::of(app, &space, &snapshot);
     change(app, caller, &space, move |edit| {
         if let Some(work) = &work {
@@ -88,6 +134,27 @@ pub async fn restore(
         Space::restore(edit, home, snapshot.reference);
     })
     .await
+}
+
+/// Returns a space and one of its backups, if that can replace volumes of the space now.
+async fn find_to_restore(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    backup: &str,
+) -> Result<(Doc<Space>, Snapshot), Problem> {
+    let space = Lookup::new(app).find_to_enter(caller, key)?;
+    let snapshot = find(app, caller, &space, backup)?;
+    let space = to_change(app, caller, key, SpaceAction::Volumes)?;
+    before_share::check_restore(&space, &snapshot)?;
+    check_home(app, &space)?;
+    duplicate::check_not_copied(app, &space)?;
+    keeper_reach::check(app, &snapshot.reference)?;
+    check_can_restart(app, &space, space.placement.server).await?;
+    check_with_home(app, &space).await?;
+    // A space must not give up its files for a backup that does not open.
+    open(app, caller, &snapshot.reference).await?;
+    Ok((space, snapshot))
 }
 
 /// Restores a backup into a new space with the same template, parameters and repository.
@@ -127,15 +194,34 @@ pub async fn find_readable(
     caller: &Caller,
     key: &str,
     backup: &str,
-    path: &[u8],
-) -> Result<(Doc<Space>, SnapshotRef), Problem> {
+    typed: &[u8],
+) -> Result<Readable, Problem> {
     let space = find_with_feature(app, caller, key, Feature::Exec).await?;
-    let latest = (backup == LATEST).then(|| catalogue::latest_at(&app.replica, space.id(), path));
+    let paths = Paths::of(&app.replica, &space);
+    let path = paths.in_backup(typed)?;
+    let latest = (backup == LATEST).then(|| catalogue::latest_at(&app.replica, space.id(), &path));
     let snapshot = latest.flatten().map_or_else(
         || find(app, caller, &space, backup),
         |one| check_owner(app, caller, &space, one),
     )?;
-    Ok((space, snapshot.reference))
+    Ok(Readable {
+        space,
+        snapshot,
+        paths,
+        path,
+        typed: String::from_utf8_lossy(typed).into_owned(),
+    })
+}
+
+/// Returns why a caller who may enter a space cannot open one of its backups now.
+pub fn refusal(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    snapshot: &Snapshot,
+) -> Option<Problem> {
+    let allowed = check_owner(app, caller, space, snapshot.clone());
+    allowed.and_then(|_| keeper_reach::check(app, &snapshot.reference)).err()
 }
 
 /// Opens a backup. It counts towards the limits until the second value is dropped.
@@ -150,15 +236,8 @@ pub async fn open(
 }
 
 /// Returns the problem for a backup that could not be read.
-pub fn problem(app: &App, snapshot: &SnapshotRef, error: &volumes::Error) -> Problem {
-    if let volumes::Error::NotFound(_, path) = error {
-        let hint = match path.split('/').find(|name| !name.is_empty()) {
-            Some("home" | "volumes") => "",
-            _ => "paths begin with `home` or `volumes`; ",
-        };
-        return Problem::new(Code::NotFound, format!("{error}: {hint}see `knot backup files`"));
-    }
-    if let volumes::Error::Damaged(..) = error {
+fn problem(app: &App, snapshot: &SnapshotRef, error: &Error) -> Problem {
+    if let Error::Damaged(..) = error {
         tracing::error!(%error, "reading a backup failed");
         let detail = "the backup is damaged: try an earlier one from `knot backup ls`; the home sends \
                       again all files that it still has";
@@ -181,7 +260,7 @@ pub fn problem(app: &App, snapshot: &SnapshotRef, error: &volumes::Error) -> Pro
 /// Returns the problem for a request to download a directory.
 pub fn is_directory(path: &str) -> Problem {
     let detail = format!(
-        "`{path}` is a directory: list it with `knot backup files`, or get all files with `knot backup restore SPACE --new NAME`"
+        "`{path}` is a directory: list it with `knot backup files`, or put it back with `knot backup restore SPACE PATH`"
     );
     Problem::new(Code::NotFound, detail)
 }

@@ -74,7 +74,7 @@ pub(super) fn has_unseen_restore(app: &App, space: &Doc<Space>) -> bool {
     let replica = &app.replica;
     let mut runs = lineage::ids(replica, space.id()).flat_map(|id| replica.all_records(id));
     let is_later = |(_, status): (_, SpaceStatus)| status.generation.term >= space.restore_term;
-    space.restore_term > 0 && !runs.any(is_later)
+    !space.volume_restores.is_empty() || (space.restore_term > 0 && !runs.any(is_later))
 }
 
 /// Refuses a guest all archives and dropped volumes, even if a role lets that guest change the space's volumes.

@@ -335,7 +335,9 @@ fn is_internal(key: &str) -> bool {
             | "settled_copies"
             | "share_numbers"
             | "template_heads"
+            | "undo_request"
             | "variables_seen"
+            | "volume_restores"
     )
 }
 

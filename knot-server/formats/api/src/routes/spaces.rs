@@ -52,6 +52,10 @@ routes! {
             action("open-backup", "open backup {backup} of space {space} of {owner}");
         DOWNLOAD_BACKUP_FILE = Get "/spaces/{space}/backups/{backup}/file",
             logged_as(LIST_BACKUP_FILES.route);
+        LIST_VERSIONS = Get "/spaces/{space}/backups/{backup}/versions",
+            logged_as(LIST_BACKUP_FILES.route);
+        DOWNLOAD_BACKUP_ARCHIVE = Get "/spaces/{space}/backups/{backup}/archive",
+            logged_as(LIST_BACKUP_FILES.route);
         RESTORE_COPY = Post "/spaces/{space}/restore-copy",
             action("restore-copy", "restore the other copy of space {space} of {owner}");
         DISMISS_COPY = Post "/spaces/{space}/dismiss-copy",

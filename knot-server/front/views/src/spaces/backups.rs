@@ -31,6 +31,11 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
             }
             false => Vec::new(),
         },
+        refusal: may_enter
+            .then(|| backups::refusal(app, caller, space, &snapshot))
+            .flatten()
+            .map(|one| one.detail),
+        kept_as: Vec::new(),
         size: snapshot.bytes(),
         complete: snapshot.is_intact(),
         keeper: keeper_of(&snapshot.reference).map(|keeper| server_name(app, keeper)),

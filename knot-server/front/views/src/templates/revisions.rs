@@ -17,7 +17,7 @@ use knot_server_rules::{
 use knot_server_state::{app::App, display::author, problem::Problem};
 use knot_templates::template_file::notation::{self, SEALED, is_sealed};
 
-use super::diff;
+use crate::line_diff;
 
 /// Values with more lines or bytes are compared line by line.
 const MAX_INLINE: (usize, usize) = (1, 120);
@@ -126,7 +126,7 @@ pub fn compare(key: &str, old: Option<&Scalar>, new: Option<&Scalar>) -> FieldDi
             .is_some_and(|text| text.lines().count() > MAX_INLINE.0 || text.len() > MAX_INLINE.1)
     };
     let text = (long(&from) || long(&to)).then(|| {
-        diff::diff(from.as_deref().unwrap_or_default(), to.as_deref().unwrap_or_default())
+        line_diff::diff(from.as_deref().unwrap_or_default(), to.as_deref().unwrap_or_default())
     });
     FieldDifference { field: key.to_owned(), from, to, text }
 }

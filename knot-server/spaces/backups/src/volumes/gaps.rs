@@ -27,6 +27,11 @@ pub fn has_all_trees(snapshot: &Snapshot) -> bool {
     !gaps.lost_trees && gaps.missing.iter().all(is_inner)
 }
 
+/// Returns whether anything at or below a path may be missing from a snapshot.
+pub fn has_gap_in(snapshot: &Snapshot, path: &[u8]) -> bool {
+    Extent::of(snapshot).has_gap_in(path)
+}
+
 /// Returns whether a restore would take any files from the snapshot itself.
 pub fn is_useful(snapshot: &Snapshot) -> bool {
     let Extent { roots, gaps } = Extent::of(snapshot);

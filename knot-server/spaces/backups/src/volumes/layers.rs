@@ -13,10 +13,7 @@ use knot_core::{
     model::Tree,
 };
 use knot_records::Snapshot;
-use rustic_core::{
-    DataId,
-    repofile::{Node, NodeType},
-};
+use rustic_core::{DataId, repofile::Node};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -104,6 +101,11 @@ impl Layers {
     /// # Errors
     /// No snapshot has the tree, or a part of it is missing or damaged.
     pub async fn send(&self, tree: &Tree, to: mpsc::Sender<Item>) -> Result<(), Error> {
+        self.send_path(tree.to_string().as_bytes(), to).await
+    }
+
+    /// Like [`Layers::send`], for the file or the directory at any path.
+    pub(super) async fn send_path(&self, path: &[u8], to: mpsc::Sender<Item>) -> Result<(), Error> {
         let (batches, mut fetching) = mpsc::channel::<Fetching>(BATCHES_AHEAD);
         let deliver = async move {
             while let Some(batch) = fetching.recv().await {
@@ -116,7 +118,7 @@ impl Layers {
             }
             Ok(())
         };
-        tokio::try_join!(self.fetch_all(tree, batches), deliver).map(drop)
+        tokio::try_join!(self.fetch_all(path, batches), deliver).map(drop)
     }
 
     /// Returns whether a read has failed with [`Error::Damaged`].
@@ -180,8 +182,9 @@ impl Layers {
     }
 
     /// Cuts the stream of a tree into batches, and begins to fetch each once the queue has room.
-    async fn fetch_all(&self, tree: &Tree, queue: mpsc::Sender<Fetching>) -> Result<(), Error> {
-        let (mut entries, mut batch) = (self.walk(tree).await?, Batch::default());
+    async fn fetch_all(&self, path: &[u8], queue: mpsc::Sender<Fetching>) -> Result<(), Error> {
+        let (mut entries, mut batch) =
+            (self.walk_from(Bytes::copy_from_slice(path)).await?, Batch::default());
         let mut reader = self.reader(0)?;
         while let Some(found) = entries.try_next().await? {
             if self.omits(&found) {
@@ -214,15 +217,22 @@ impl Layers {
         &self,
         tree: &Tree,
     ) -> Result<stream::BoxStream<'_, Result<Found, Error>>, Error> {
-        let (root, mut versions) = (Bytes::from(tree.to_string()), Versions::new());
+        self.walk_from(tree.to_string().into()).await
+    }
+
+    async fn walk_from(
+        &self,
+        root: Bytes,
+    ) -> Result<stream::BoxStream<'_, Result<Found, Error>>, Error> {
+        let mut versions = Versions::new();
         for (layer, (reader, _)) in self.layers.iter().enumerate() {
-            match reader.find(&root, NodeType::Dir).await {
+            match reader.node(&root).await {
                 Err(Error::NotFound(..)) => {}
                 node => versions.push((layer, node?)),
             }
         }
         if self.choose(&root, &versions).is_none() {
-            return Err(Error::NotFound("directory", tree.to_string()));
+            return Err(Error::NotFound("directory", String::from_utf8_lossy(&root).into_owned()));
         }
         let prefix = root.len() + 1;
         // Each pending entry shares the path of its directory with its neighbours.

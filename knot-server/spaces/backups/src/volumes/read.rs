@@ -135,20 +135,36 @@ impl Reader {
         Ok((file.meta.size, stream::iter(chunks).map(read).buffered(FILE_AHEAD)))
     }
 
-    /// Returns the node at a path, without following symbolic links.
-    pub(super) async fn find(&self, path: &[u8], expected: NodeType) -> Result<Node, Error> {
+    /// Returns the entry at a path. Its own path is only its name.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], or the repository cannot be read.
+    pub async fn entry(&self, path: &[u8]) -> Result<Entry, Error> {
+        let node = self.node(path).await?;
+        node::to_entry(node::name(&node), &node).ok_or_else(|| missing("file", path))
+    }
+
+    async fn find(&self, path: &[u8], expected: NodeType) -> Result<Node, Error> {
         let what = if expected == NodeType::Dir { "directory" } else { "file" };
-        let missing = || Error::NotFound(what, String::from_utf8_lossy(path).into_owned());
+        match self.node(path).await {
+            Ok(node) if node.node_type == expected => Ok(node),
+            Ok(_) | Err(Error::NotFound(..)) => Err(missing(what, path)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the node at a path, without following symbolic links.
+    pub(super) async fn node(&self, path: &[u8]) -> Result<Node, Error> {
         let subtree = Some(self.snapshot.tree);
         let mut node = Node { node_type: NodeType::Dir, subtree, ..Node::default() };
         for name in path.split(|byte| *byte == b'/') {
             if !name.is_empty() {
                 let mut children = self.children(node.subtree).await?.into_iter();
-                node =
-                    children.find(|child| child.name().as_bytes() == name).ok_or_else(missing)?;
+                let child = children.find(|child| child.name().as_bytes() == name);
+                node = child.ok_or_else(|| missing("file", path))?;
             }
         }
-        if node.node_type == expected { Ok(node) } else { Err(missing()) }
+        Ok(node)
     }
 
     pub(super) async fn children(&self, directory: Option<TreeId>) -> Result<Vec<Node>, Error> {
@@ -194,6 +210,10 @@ impl Reader {
     pub(super) fn has_met_damage(&self) -> bool {
         self.has_met_damage.load(Relaxed)
     }
+}
+
+fn missing(what: &'static str, path: &[u8]) -> Error {
+    Error::NotFound(what, String::from_utf8_lossy(path).into_owned())
 }
 
 /// Returns a chunk after comparing it with its hash, which rustic does not do. Blocks.

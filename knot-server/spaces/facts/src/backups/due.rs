@@ -288,11 +288,16 @@ impl Facts {
     /// Returns whether a backup with this reason runs commands of the template. They are too disruptive for each change.
     pub fn runs_commands(&self, reason: BackupReason, now: Timestamp) -> bool {
         let is_due = match reason {
-            BackupReason::Requested => true,
+            BackupReason::Requested => !self.is_for_undo(),
             BackupReason::Scheduled => self.next_scheduled(now) <= now,
             _ => false,
         };
         is_due && self.status.is_usable() && self.has_commands()
+    }
+
+    /// Returns whether a restore has made the last request for a backup.
+    pub fn is_for_undo(&self) -> bool {
+        self.space.undo_request > 0 && self.space.undo_request == self.space.backup_request
     }
 
     /// Returns whether the template's commands have failed at their last run.

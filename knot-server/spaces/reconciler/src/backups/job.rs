@@ -400,7 +400,11 @@ impl Backup<'_> {
         let snapshot = Snapshot {
             space: facts.id,
             time,
-            reason: if is_first { BackupReason::Changed } else { reason },
+            reason: match reason {
+                _ if is_first => BackupReason::Changed,
+                BackupReason::Requested if facts.is_for_undo() => BackupReason::BeforeRestore,
+                reason => reason,
+            },
             owner,
             guests,
             generation,

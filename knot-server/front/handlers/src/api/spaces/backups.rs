@@ -17,13 +17,16 @@ use knot_server_http::http::{
     idempotency::idempotency_key,
     list::ListQuery,
 };
-use knot_server_rules::spaces::{backups, to_change};
+use knot_server_rules::spaces::{
+    backups::{self, put_back::put_back, volumes::Choice},
+    to_change,
+};
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
     app::App,
-    problem::Problem,
+    problem::{Code, Problem},
 };
-use knot_server_views::spaces::backups::show;
+use knot_server_views::spaces::backups::{files::unescape, show};
 
 use super::{SpaceResult, respond, respond_created};
 use crate::api::endpoint::handlers;
@@ -39,7 +42,8 @@ handlers! {
 
     /// Restores a backup into its space, or into a new one with the same template and parameters.
     ///
-    /// The backup's own space restarts if it is running. Its previous files are archived.
+    /// For all files or for volumes, the backup's own space restarts if it is running, and its previous files are kept.
+    /// Before a restore of volumes or of a path, the home writes a backup with the reason `before-restore`.
     RESTORE_BACKUP => restore {
         request_body = RestoreBackup,
         responses(
@@ -81,11 +85,25 @@ async fn restore(
     PathParam((key, backup)): PathParam<(String, String)>,
     Body(wanted): Body<RestoreBackup>,
 ) -> SpaceResult {
-    if let Some(name) = wanted.name {
-        let request = idempotency_key(&headers)?;
-        let created = backups::restore_as(&app, &caller, &key, &backup, name, request).await?;
-        return respond_created(&app, &caller, created);
-    }
-    let committed = backups::restore(&app, &caller, &key, &backup).await?;
+    let RestoreBackup { name, path, volumes, service } = wanted;
+    let some = |choice| backups::volumes::restore(&app, &caller, (&key, &backup), choice);
+    let committed = match (name, path, service, volumes.is_empty()) {
+        (Some(name), None, None, true) => {
+            let request = idempotency_key(&headers)?;
+            let created = backups::restore_as(&app, &caller, &key, &backup, name, request).await?;
+            return respond_created(&app, &caller, created);
+        }
+        (None, Some(path), None, true) => {
+            put_back(&app, &caller, (&key, &backup), &unescape(&path)).await?
+        }
+        (None, None, Some(service), true) => some(Choice::Service(service)).await?,
+        (None, None, None, false) => some(Choice::Volumes(volumes)).await?,
+        (None, None, None, true) => backups::restore(&app, &caller, &key, &backup).await?,
+        _ => {
+            let detail =
+                "invalid request: expected only one of `name`, `path`, `volumes` and `service`";
+            return Err(Problem::new(Code::MalformedRequest, detail));
+        }
+    };
     respond(&app, &caller, StatusCode::OK, &committed)
 }

@@ -1,50 +1,103 @@
 //! The files in a backup of a space.
 
-use knot_api::{BackupDirectory, BackupEntry};
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+use knot_api::{BackupDirectory, BackupEntry, BackupVersion};
+use knot_backups::volumes::{Reader, catalogue};
 use knot_core::{
     agent::files::{Entry, Kind},
     clock::Timestamp,
-    model::Space,
-    replica::Doc,
+    model::SnapshotRef,
 };
-use knot_server_rules::spaces::backups::{find_readable, open, problem};
+use knot_server_rules::spaces::backups::{
+    Readable,
+    put_back::{MAX_COMPARED, read_today},
+    refusal,
+};
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 use serde::Deserialize;
+use tokio::time::timeout;
 use utoipa::IntoParams;
+
+use crate::line_diff::diff;
 
 /// Maximum number of entries in a response.
 const PAGE_SIZE: usize = 1_000;
+/// How long a comparison waits for today's file.
+const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Selects a file or a page of a directory.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct FileQuery {
-    /// Names as listings show them, joined by `/`: `home/notes.txt`, `volumes/data`.
+    /// A path of the space, such as `src/main.rs` or `/etc/motd`, or one of the backup, such as `volumes/data`. Names are
+    /// escaped as listings show them.
     #[serde(default)]
     pub path: String,
     /// For a directory: the number of entries to skip.
     #[serde(default)]
-    offset: usize,
+    pub offset: usize,
 }
 
-/// Returns a space, and a page of a directory in one of its backups.
+/// Returns a page of a directory in a backup.
 pub async fn directory(
     app: &App,
-    caller: &Caller,
-    key: &str,
-    backup: &str,
-    query: &FileQuery,
-) -> Result<(Doc<Space>, BackupDirectory), Problem> {
-    let path = unescape(&query.path);
-    let (space, snapshot) = find_readable(app, caller, key, backup, &path).await?;
-    let (reader, _slot) = open(app, caller, &snapshot).await?;
-    let all = reader.list(&path).await.map_err(|error| problem(app, &snapshot, &error))?;
-    let next = Some(query.offset.saturating_add(PAGE_SIZE)).filter(|next| *next < all.len());
-    let entries = all.iter().skip(query.offset).take(PAGE_SIZE).map(show).collect();
-    Ok((space, BackupDirectory { backup: snapshot.id, entries, next }))
+    found: &Readable,
+    reader: &Reader,
+    offset: usize,
+) -> Result<BackupDirectory, Problem> {
+    let all = reader.list(&found.path).await.map_err(|error| found.problem(app, &error))?;
+    let next = Some(offset.saturating_add(PAGE_SIZE)).filter(|next| *next < all.len());
+    let entries = all.iter().skip(offset).take(PAGE_SIZE).map(show).collect();
+    Ok(BackupDirectory { backup: found.snapshot.reference.id.clone(), entries, next })
 }
 
-fn show(entry: &Entry) -> BackupEntry {
+/// Returns the versions of a path in the backups that the caller can open: in `all`, or else up to the found one.
+pub async fn versions(
+    app: &App,
+    caller: &Caller,
+    found: &Readable,
+    all: bool,
+) -> Result<Vec<BackupVersion>, Problem> {
+    let Readable { space, snapshot, path, .. } = found;
+    let listed = catalogue::of_space(&app.replica, space.id()).into_iter();
+    let listed = listed.skip_while(|one| !all && one.reference != snapshot.reference);
+    let usable = Vec::from_iter(listed.filter(|one| refusal(app, caller, space, one).is_none()));
+    let _slot = app.open_backups.wait(caller.user).await?;
+    let references = usable.iter().map(|one| one.reference.clone()).collect();
+    let versions = app.backups.versions(references, path).await;
+    let versions = versions.map_err(|error| found.problem(app, &error))?.into_iter();
+    let version = |(reference, entry): (SnapshotRef, Entry)| {
+        let time = usable.iter().find(|one| one.reference == reference)?.time.to_string();
+        Some(BackupVersion { backup: reference.id, time, entry: show(&entry) })
+    };
+    Ok(versions.filter_map(version).collect())
+}
+
+/// Returns the unified diff from today's version of a file to that of a backup, or why there is none.
+pub async fn changes(app: &App, found: &Readable, reader: Reader) -> Result<String, String> {
+    let failed = |error| found.problem(app, &error).detail;
+    let (size, content) = reader.file(&found.path).await.map_err(failed)?;
+    if size > MAX_COMPARED as u64 {
+        return Err("the file is too large".to_owned());
+    }
+    let text = |bytes| {
+        let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+        text.ok_or("the file is not a text in UTF-8")
+    };
+    let earlier = text(content.try_collect::<Vec<_>>().await.map_err(failed)?.concat())?;
+    let today = timeout(PATIENCE, read_today(app, found)).await;
+    let today = text(today.map_err(|_| "the space has not answered")??)?;
+    let changes = diff(&today, &earlier);
+    if changes.is_empty() && today != earlier {
+        return Err("only the ends of its lines differ".to_owned());
+    }
+    Ok(changes)
+}
+
+/// Returns an entry in the API's form.
+pub fn show(entry: &Entry) -> BackupEntry {
     let (kind, size, target) = match &entry.kind {
         Kind::Directory => ("directory", None, None),
         Kind::File { size } => ("file", Some(*size), None),
@@ -56,7 +109,8 @@ fn show(entry: &Entry) -> BackupEntry {
     BackupEntry { name: escape(&entry.path), kind: kind.to_owned(), size, target, modified }
 }
 
-fn escape(name: &[u8]) -> String {
+/// Returns a path as listings show it.
+pub fn escape(name: &[u8]) -> String {
     let hex = |byte: &u8| format!("\\x{byte:02x}");
     let mut text = String::new();
     for chunk in name.utf8_chunks() {

@@ -8,7 +8,7 @@ use similar::TextDiff;
 const MAX_SEARCH: Duration = Duration::from_millis(200);
 
 /// Returns the unified diff of two strings, with three lines of context; empty if they are equal.
-pub(super) fn diff(old: &str, new: &str) -> String {
+pub(crate) fn diff(old: &str, new: &str) -> String {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     TextDiff::configure().timeout(MAX_SEARCH).diff_slices(&old, &new).unified_diff().to_string()
 }

@@ -1,0 +1,206 @@
+//! Translates between the paths of a space and those of its backups. It uses the mount points of the last start, and
+//! needs no home.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_backups::volumes::{catalogue, lineage};
+use knot_core::{
+    model::{Repository, Space, SystemVolume, Tree},
+    replica::{Doc, Replica},
+};
+use knot_engine::Platform;
+use knot_facts::{
+    backups::coverage::template_of, indexes::volumes_of, resolved_template::public_values,
+};
+use knot_input::repository::Url;
+use knot_records::{SpaceStatus, WorkspaceStatus};
+use knot_server_state::problem::{Code, Problem};
+use knot_templates::render;
+
+/// The volumes that have a home directory: that of a development container's user, and that of the starters.
+const HOME_VOLUMES: [&str; 2] = ["user-home", "home"];
+
+/// The names in a path.
+type Names = Vec<Vec<u8>>;
+
+/// Where the trees of a space's backups are in the space.
+#[derive(Debug, Default)]
+pub struct Paths {
+    /// The paths at which backups have trees.
+    roots: BTreeSet<Names>,
+    /// The tree at each mount point.
+    mounts: BTreeMap<Names, Names>,
+    /// The directory in which terminals open.
+    folder: Option<Names>,
+    home: Option<Names>,
+    /// Whether all mount points are below the home directory, whose own path only the home knows.
+    is_local: bool,
+}
+
+impl Paths {
+    /// Reads the paths of a space.
+    pub fn of(replica: &Replica, space: &Doc<Space>) -> Self {
+        let template = template_of(replica, space).as_deref().cloned().unwrap_or_default();
+        let values = public_values(replica, space, &template);
+        let fill = |text: &String| render::text("volumes", text, &values).ok();
+        let is_local = template.platform == Platform::Local.as_str();
+        let WorkspaceStatus { volumes: mut declared, reported, .. } = last_set_up(replica, space);
+        let of_template = template.volumes.iter();
+        declared.extend(of_template.filter_map(|(name, path)| Some((name.clone(), fill(path)?))));
+        let url = space.repository.as_ref().and_then(|one| Url::parse(&one.url).ok());
+        let checkout = url.map(|url| match is_local {
+            true => url.name(),
+            false => {
+                let usual = format!("/workspaces/{}", url.name());
+                declared.entry(Repository::VOLUME.to_owned()).or_insert(usual).clone()
+            }
+        });
+        let of_volume = || HOME_VOLUMES.iter().find_map(|name| declared.get(*name).cloned());
+        let (top, home) = match is_local {
+            true => (Tree::Home, Some(String::new())),
+            false => (
+                Tree::Volume(SystemVolume::Current("").to_string()),
+                template.environment.get("HOME").and_then(fill).or_else(of_volume),
+            ),
+        };
+        let mut mounts = vec![(String::new(), top)];
+        for volume in volumes_of(replica, space.id()) {
+            let (tree, is_attached) = (volume.tree(volume.id()), volume.is_attached(volume.id()));
+            let path = if is_attached { &volume.path } else { &volume.image_path };
+            if !path.is_empty() && (is_attached || !volume.dropped) {
+                mounts.push((path.clone(), tree));
+            }
+        }
+        mounts.extend(declared.into_iter().map(|(name, path)| (path, Tree::Volume(name))));
+        let opened = Some(reported.folder).filter(|folder| !is_local && !folder.is_empty());
+        let snapshots = catalogue::of_space(replica, space.id());
+        Self {
+            roots: snapshots.iter().flat_map(|one| one.roots.keys()).map(names).collect(),
+            mounts: mounts.iter().map(|(at, tree)| (names(at), names(tree.to_string()))).collect(),
+            folder: opened.or(checkout).or(home.clone()).map(names),
+            home: home.map(names),
+            is_local,
+        }
+    }
+
+    /// Returns the path in a backup for one that a user has typed. A path that begins like those of backups is one.
+    ///
+    /// # Errors
+    /// The path is relative to a directory that is not known.
+    pub fn in_backup(&self, typed: &[u8]) -> Result<Vec<u8>, Problem> {
+        let plain = names(typed);
+        let is_own = |root: &Names| plain.starts_with(root) || root.starts_with(&plain);
+        if !typed.starts_with(b".") && (plain.is_empty() || self.roots.iter().any(is_own)) {
+            return Ok(plain.join(&b'/'));
+        }
+        let (base, rest) = match typed {
+            [b'/', ..] => (Some(&Names::new()), typed),
+            [b'~', rest @ ..] if matches!(rest, [] | [b'/', ..]) => (self.home.as_ref(), rest),
+            _ => (self.folder.as_ref(), typed),
+        };
+        let base = base.ok_or_else(|| {
+            let typed = String::from_utf8_lossy(typed);
+            let detail = format!(
+                "cannot find `{typed}`: the home directory is unknown, so write the whole path"
+            );
+            Problem::new(Code::NotFound, detail)
+        })?;
+        let path = names([&base.join(&b'/'), rest].join(&b'/'));
+        let mut mounts = self.mounts.iter().rev();
+        let found = mounts.find_map(|(at, tree)| Some([tree, path.strip_prefix(&**at)?].concat()));
+        Ok(found.unwrap_or_default().join(&b'/'))
+    }
+
+    /// Returns the place of a backup's path in the space: a directory, `/` or `~`, and the path below that. Returns `None`
+    /// if the space's own container does not have it.
+    pub fn in_space(&self, path: &[u8]) -> Option<(&'static str, Vec<u8>)> {
+        let (path, mut mounts) = (names(path), self.mounts.iter());
+        let found =
+            mounts.find_map(|(at, tree)| Some([at, path.strip_prefix(&**tree)?].concat()))?;
+        Some((if self.is_local { "~" } else { "/" }, found.join(&b'/')))
+    }
+
+    /// Like [`Paths::in_space`], as one text.
+    pub fn shown(&self, path: &[u8]) -> Option<String> {
+        let (top, below) = self.in_space(path)?;
+        Some(format!("{}/{}", top.trim_matches('/'), String::from_utf8_lossy(&below)))
+    }
+}
+
+/// Returns the set-up of the last start that had one, also before an undelete.
+fn last_set_up(replica: &Replica, space: &Doc<Space>) -> WorkspaceStatus {
+    let of_id = |id| {
+        let all = replica.all_records::<SpaceStatus>(id).into_iter().map(|(_, status)| status);
+        all.filter(|one| one.workspace.is_some()).max_by_key(|one| one.generation)?.workspace
+    };
+    *lineage::ids(replica, space.id()).find_map(of_id).unwrap_or_default()
+}
+
+/// Splits a path, and resolves `.` and `..`.
+fn names(path: impl AsRef<[u8]>) -> Names {
+    let mut names = Names::new();
+    for name in path.as_ref().split(|byte| *byte == b'/') {
+        match name {
+            b"" | b"." => {}
+            b".." => drop(names.pop()),
+            name => names.push(name.to_vec()),
+        }
+    }
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn paths() -> Paths {
+        let mounts = [
+            ("", "volumes/.system"),
+            ("/root", "volumes/home"),
+            ("/workspaces/app", "volumes/checkout"),
+            ("/workspaces/app/data", "volumes/data"),
+        ];
+        Paths {
+            roots: mounts
+                .map(|(_, tree)| names(tree))
+                .into_iter()
+                .chain([names("volumes/db")])
+                .collect(),
+            mounts: mounts.map(|(at, tree)| (names(at), names(tree))).into(),
+            folder: Some(names("/workspaces/app")),
+            home: Some(names("/root")),
+            is_local: false,
+        }
+    }
+
+    #[test]
+    fn users_type_the_paths_of_the_space_or_those_of_the_backup() {
+        for (typed, expected) in [
+            ("src/main.rs", "volumes/checkout/src/main.rs"),
+            ("./src//main.rs", "volumes/checkout/src/main.rs"),
+            (".", "volumes/checkout"),
+            (".env", "volumes/checkout/.env"),
+            ("home/index.html", "volumes/checkout/home/index.html"),
+            ("data/rows", "volumes/data/rows"),
+            ("database", "volumes/checkout/database"),
+            ("../../../etc/motd", "volumes/.system/etc/motd"),
+            ("~/.bashrc", "volumes/home/.bashrc"),
+            ("~old", "volumes/checkout/~old"),
+            ("/root", "volumes/home"),
+            ("/volumes/db/base", "volumes/db/base"),
+            ("./volumes/db", "volumes/checkout/volumes/db"),
+            ("volumes", "volumes"),
+            ("", ""),
+        ] {
+            assert_eq!(paths().in_backup(typed.as_bytes()), Ok(expected.into()), "{typed}");
+        }
+        assert!(Paths { home: None, ..paths() }.in_backup(b"~/notes").is_err());
+    }
+
+    #[test]
+    fn only_the_volumes_of_services_have_no_path_in_the_space() {
+        let shown = ["volumes/data/rows", "volumes/.system/etc", "volumes/db", "volumes"]
+            .map(|path| paths().shown(path.as_bytes()).unwrap_or_default());
+        assert_eq!(shown, ["/workspaces/app/data/rows", "/etc", "", ""]);
+    }
+}

@@ -1,0 +1,145 @@
+//! Puts a file or a directory of a backup back into a running space. The agent writes it with the rights of a terminal,
+//! and deletes nothing.
+
+use std::{convert::Infallible, future::pending};
+
+use bytes::Bytes;
+use futures_util::{
+    StreamExt as _, TryStreamExt as _,
+    stream::{self, BoxStream},
+};
+use knot_backups::volumes::gaps;
+use knot_core::{
+    agent::{
+        Command, CommandSpec, Exit, FromAgent, MAX_CHUNK, Open, ToAgent,
+        files::{Kind, OWN_PROGRAM, PUT_BACK, SHOW_FILE},
+    },
+    model::Space,
+    replica::{Committed, Doc},
+    wire::{MAX_AGENT_FRAME, read_frame, write_frame},
+};
+use knot_records::SpaceStatus;
+use knot_server_state::{
+    access::{Caller, Feature},
+    app::{App, ReachError, agent_stream},
+    problem::{Code, Problem},
+};
+
+use super::{Readable, checkpoint, find_readable, open};
+use crate::spaces::before_share;
+
+/// Maximum size of a file that is compared with today's, and of any other output of the agent, in bytes.
+pub const MAX_COMPARED: usize = 256 << 10;
+/// The status with which an agent refuses an argument that it does not know.
+const UNKNOWN_ARGUMENT: i32 = 2;
+
+/// Replaces the files at a path by those of a backup.
+pub async fn put_back(
+    app: &App,
+    caller: &Caller,
+    (key, backup): (&str, &str),
+    typed: &[u8],
+) -> Result<Committed<Space>, Problem> {
+    let found = find_readable(app, caller, key, backup, typed).await?;
+    let Readable { space, snapshot, paths, path, .. } = &found;
+    let refuse = |code, why: &str| {
+        Problem::new(code, format!("cannot restore `{}`: {why}", String::from_utf8_lossy(typed)))
+    };
+    let (reader, _slot) = open(app, caller, &snapshot.reference).await?;
+    let entry = reader.entry(path).await.map_err(|error| found.problem(app, &error))?;
+    // A directory can have files that were deleted before a share, and that the caller does not think of.
+    let check_guests = || match app.replica.get(space.id()) {
+        Some(now) if entry.kind == Kind::Directory => before_share::check_restore(&now, snapshot),
+        _ => Ok(()),
+    };
+    let (top, below) = paths.in_space(path).ok_or_else(|| {
+        let why =
+            "no path of the space leads there; restore a whole volume with --volume or --service";
+        refuse(Code::InvalidValue, why)
+    })?;
+    if gaps::has_gap_in(snapshot, path) {
+        let why = "this backup could not read all of it; name a part of it, or another backup";
+        return Err(refuse(Code::InvalidValue, why));
+    }
+    check_guests()?;
+    let status = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
+    if !status.is_some_and(|status| status.is_usable()) {
+        return Err(refuse(Code::NotRunning, &ReachError::NotRunning.to_string()));
+    }
+    let work = async {
+        let (today, request) = checkpoint::write(app, caller, space).await?;
+        if gaps::has_gap_in(&today, path) {
+            let why = "no backup can read all of today's files there; name a part of it";
+            return Err(refuse(Code::InvalidValue, why));
+        }
+        check_guests()?;
+        let archive =
+            reader.pack(path.clone(), below).map_err(|error| found.problem(app, &error).detail);
+        let written = run(app, space, [PUT_BACK, top], archive.boxed()).await;
+        written.map(|_| request).map_err(|why| refuse(Code::UpstreamFailed, &why))
+    };
+    tokio::select! {
+        done = work => done,
+        _ = caller.access_lost(app, space.id(), Feature::Exec) => {
+            Err(refuse(Code::Forbidden, "you no longer have access to the space"))
+        }
+    }
+}
+
+/// Returns today's content of a file that a backup has, or why it cannot be read. A deleted file is empty.
+pub async fn read_today(app: &App, found: &Readable) -> Result<Vec<u8>, String> {
+    let path = found.paths.shown(&found.path).ok_or("only a service has this file")?;
+    run(app, &found.space, [SHOW_FILE, &path], stream::empty().boxed()).await
+}
+
+/// Runs the agent's own program in a space, and returns its output.
+async fn run(
+    app: &App,
+    space: &Doc<Space>,
+    [mode, path]: [&str; 2],
+    mut input: BoxStream<'_, Result<Bytes, String>>,
+) -> Result<Vec<u8>, String> {
+    let command = Command::Program([OWN_PROGRAM, mode, path].map(str::to_owned).into());
+    let open = Open::Exec(CommandSpec { command, unattended: true, ..CommandSpec::default() });
+    let opened = agent_stream::open(&*app.reach, space.id(), &open).await;
+    let mut session = opened.map_err(|error| error.to_string())?;
+    let send = async {
+        let mut is_open = true;
+        while is_open && let Some(piece) = input.try_next().await? {
+            for chunk in piece.chunks(MAX_CHUNK) {
+                let frame = ToAgent::Stdin(piece.slice_ref(chunk));
+                is_open &= write_frame(&mut session.writer, &frame, MAX_AGENT_FRAME).await.is_ok();
+            }
+        }
+        // If a write has failed, the reply has the cause.
+        write_frame(&mut session.writer, &ToAgent::StdinEof, MAX_AGENT_FRAME).await.ok();
+        pending::<Result<Infallible, String>>().await
+    };
+    let receive = async {
+        let mut output = Vec::new();
+        while output.len() <= MAX_COMPARED {
+            let frame = read_frame(&mut session.reader, MAX_AGENT_FRAME).await.ok().flatten();
+            match frame.ok_or("lost the connection to the space's agent; try again")? {
+                FromAgent::Stdout(data) | FromAgent::Stderr(data) => {
+                    output.extend_from_slice(&data)
+                }
+                FromAgent::Exit(Exit::Code(0)) => return Ok(output),
+                FromAgent::Exit(Exit::Code(UNKNOWN_ARGUMENT)) => {
+                    return Err(
+                        "the agent is too old; upgrade the space's home, and restart the space"
+                            .to_owned(),
+                    );
+                }
+                FromAgent::Exit(_) => {
+                    return Err(format!("{:.500}", String::from_utf8_lossy(&output).trim()));
+                }
+                FromAgent::Failed(why) => return Err(why),
+            }
+        }
+        Err("today's file is too large".to_owned())
+    };
+    tokio::select! {
+        Err(why) = send => Err(why),
+        received = receive => received,
+    }
+}

@@ -1,0 +1,129 @@
+//! Restores single volumes of a space. The home does that at the next start, so a space that should run restarts.
+
+use std::collections::BTreeSet;
+
+use knot_backups::volumes::gaps;
+use knot_core::{
+    model::{DesiredState, Space, SystemVolume, Tree, Volume},
+    replica::{Committed, Doc},
+};
+use knot_facts::indexes::volumes_of;
+use knot_records::{ServerStatus, Snapshot};
+use knot_server_state::{
+    access::{Caller, permissions::SpaceAction},
+    app::{App, cluster::server_name},
+    problem::{Code, Problem},
+};
+
+use super::{checkpoint, find_to_restore};
+use crate::spaces::{change, start, to_change};
+
+/// The first release whose homes restore single volumes.
+const FIRST_RELEASE: [u64; 2] = [0, 5];
+
+/// The volumes that a user has named.
+#[derive(Clone, Debug)]
+pub enum Choice {
+    /// These volumes.
+    Volumes(Vec<String>),
+    /// All volumes of this service.
+    Service(String),
+}
+
+/// Gives some volumes the files of a backup. Their present files become unused volumes.
+pub async fn restore(
+    app: &App,
+    caller: &Caller,
+    (key, backup): (&str, &str),
+    choice: Choice,
+) -> Result<Committed<Space>, Problem> {
+    let (space, snapshot) = find_to_restore(app, caller, key, backup).await?;
+    to_change(app, caller, key, SpaceAction::Run)?;
+    let names = choose(app, &space, &snapshot, choice)?;
+    let home = space.placement.server;
+    let status = app.replica.record::<ServerStatus>(home.document(), home);
+    if status.is_some_and(|status| status.predates(FIRST_RELEASE)) {
+        let detail = format!(
+            "cannot restore single volumes: {} is too old; ask an admin to upgrade it, or restore all files",
+            server_name(app, home)
+        );
+        return Err(Problem::new(Code::NotSupported, detail));
+    }
+    checkpoint::write(app, caller, &space).await?;
+    let committed = change(app, caller, &space, move |edit| {
+        // They were made for other files.
+        edit.retain_keys(Space::offers, |_| false);
+        for name in &names {
+            edit.put(Space::volume_restores, name, snapshot.reference.clone());
+        }
+    });
+    let committed = committed.await?;
+    match space.desired {
+        DesiredState::Running => start::restart(app, caller, &space.id().to_string()).await,
+        _ => Ok(committed),
+    }
+}
+
+/// Returns the volumes of a space that can get other files.
+pub fn replaceable(app: &App, space: &Doc<Space>) -> Vec<Doc<Volume>> {
+    let mut all = volumes_of(&app.replica, space.id());
+    all.retain(|one| {
+        one.is_declared(one.id())
+            && !one.dropped
+            && !one.cache
+            && SystemVolume::parse(&one.name).is_none()
+    });
+    all
+}
+
+fn choose(
+    app: &App,
+    space: &Doc<Space>,
+    snapshot: &Snapshot,
+    choice: Choice,
+) -> Result<Vec<String>, Problem> {
+    let all = replaceable(app, space);
+    let unknown = |what: &str, name: &str, mut known: BTreeSet<&str>| {
+        known.remove("");
+        let detail = match known.is_empty() {
+            true => format!(
+                "{} has no {what} that a backup can replace: name a path instead",
+                space.name
+            ),
+            false => format!(
+                "invalid {what} `{name}`: expected one of {}",
+                Vec::from_iter(known).join(", ")
+            ),
+        };
+        Problem::new(Code::InvalidValue, detail)
+    };
+    let names = match choice {
+        Choice::Volumes(names) => names,
+        Choice::Service(service) => {
+            let own = all.iter().filter(|one| !service.is_empty() && one.service == service);
+            let names = Vec::from_iter(own.map(|one| one.name.clone()));
+            if names.is_empty() {
+                return Err(unknown(
+                    "service",
+                    &service,
+                    all.iter().map(|one| &*one.service).collect(),
+                ));
+            }
+            names
+        }
+    };
+    for name in &names {
+        if all.iter().all(|one| one.name != *name) {
+            return Err(unknown("volume", name, all.iter().map(|one| &*one.name).collect()));
+        }
+        let root = Tree::Volume(name.clone()).to_string();
+        if !snapshot.roots.contains_key(&root) || gaps::has_gap_in(snapshot, root.as_bytes()) {
+            let detail = format!(
+                "this backup does not have all of volume {name}: choose another one from `knot backup ls {}`",
+                space.name
+            );
+            return Err(Problem::new(Code::NotFound, detail));
+        }
+    }
+    Ok(names)
+}
