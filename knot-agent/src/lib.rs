@@ -115,7 +115,6 @@ pub mod trial;
 pub mod usage;
 mod user;
 mod workspace;
-pub mod writers;
 
 pub use credentials::git_http;
 

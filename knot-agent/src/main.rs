@@ -10,7 +10,7 @@ use std::{
 use knot_agent::{
     addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, git_http, git_ssh,
     hosts, image_files, inside, launch, launch::Settings, name_server, ownership, probe, put_back,
-    service_start, session_leader, sessions, supervisor, system, trial, writers,
+    service_start, session_leader, sessions, supervisor, system, trial,
 };
 use knot_protocol::agent::SESSION_VARIABLE;
 use tracing_subscriber::{
@@ -58,7 +58,6 @@ fn main() -> ExitCode {
         Some(first) if first == gate::TUNNEL => return gate::tunnel(arguments),
         Some(first) if first == hosts::SET_HOSTS => return hosts::set(arguments),
         Some(first) if first == hosts::ADD_HOSTS => return hosts::add_all(arguments),
-        Some(first) if first == writers::FIND_WRITER => return writers::run(arguments),
         Some(first) if first == attendant::ARGUMENT => return attendant::run(arguments),
         Some(first) if first == attendant::SHARER => return attendant::run_in_sharer(arguments),
         Some(first) if first == name_server::ARGUMENT => return name_server::run(arguments),

@@ -91,8 +91,8 @@ impl Expectation {
     }
 
     /// Expects the restart of a service, in a space that was like `before`.
-    pub(crate) fn of_service(before: &Space, name: &str) -> Self {
-        let service = Some(service::Restart::new(before, name));
+    pub(crate) fn of_service(before: &Space, name: &str, empties_volumes: bool) -> Self {
+        let service = Some(service::Restart::new(before, name, empties_volumes));
         Self { service, ..Self::new(Goal::Restarted, Some(before)) }
     }
 
@@ -119,7 +119,13 @@ impl Expectation {
 
     fn evaluate(&self, space: &Space) -> WaitStatus {
         if let Some(service) = &self.service {
-            return service.evaluate(space);
+            if !service.is_with_space(space) {
+                return service.evaluate(space);
+            }
+            return match self.evaluate_goal(space) {
+                WaitStatus::Reached => service.outcome(space),
+                status => status,
+            };
         }
         match self.evaluate_goal(space) {
             WaitStatus::Reached if self.needs_setup && is_unfinished(space) => WaitStatus::Waiting,
@@ -352,7 +358,7 @@ mod tests {
             space
         };
         let before = with("1.1", 1, Failed, Some("earlier"));
-        let expectation = Expectation::of_service(&before, "db");
+        let expectation = Expectation::of_service(&before, "db", false);
         for now in [before, with("1.1", 2, Restarting, None), with("1.1", 2, Starting, None)] {
             assert_eq!(expectation.evaluate(&now), WaitStatus::Waiting);
         }
@@ -367,6 +373,36 @@ mod tests {
             with("1.2", 0, Running, None),
         ] {
             assert!(matches!(expectation.evaluate(&now), WaitStatus::Refused(_)));
+        }
+    }
+
+    #[test]
+    fn a_request_for_empty_volumes_outlasts_the_restart_of_the_space() {
+        use knot_api::ServiceState::{Failed, Running, Stopped};
+        let with = |observed, generation, state| {
+            let mut db = knot_api::Service::default();
+            (db.name, db.state) = ("db".to_owned(), state);
+            let mut space = space(Desired::Running, observed, Some(generation));
+            space.setup.get_or_insert_default().service_states.push(db);
+            space
+        };
+        let before = with(Observed::Running, "1.1", Running);
+        let status = |now: Space| Expectation::of_service(&before, "db", true).evaluate(&now);
+        for now in [
+            with(Observed::Stopping, "1.1", Stopped),
+            space(Desired::Running, Observed::Provisioning, Some("1.2")),
+            with(Observed::Starting, "1.2", Running),
+        ] {
+            assert_eq!(status(now), WaitStatus::Waiting);
+        }
+        assert_eq!(status(with(Observed::Running, "1.2", Running)), WaitStatus::Reached);
+        assert!(matches!(status(with(Observed::Failed, "1.2", Stopped)), WaitStatus::Failed(_)));
+        for now in [
+            with(Observed::Running, "1.2", Failed),
+            space(Desired::Running, Observed::Running, Some("1.2")),
+            Space { desired: Desired::Stopped, ..with(Observed::Stopping, "1.1", Stopped) },
+        ] {
+            assert!(matches!(status(now), WaitStatus::Refused(_)));
         }
     }
 

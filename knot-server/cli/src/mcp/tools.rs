@@ -200,7 +200,7 @@ const TOOLS: &[Tool] = &[
             Parameter::optional(
                 "empty_volumes",
                 Switch,
-                "Whether it gets empty volumes. A confined token may not ask for that.",
+                "Whether it gets empty volumes, which can restart the whole space. A confined token may not ask for that.",
             ),
             WAIT,
         ],

@@ -100,7 +100,7 @@ pub(crate) enum Command {
         /// Restart only this service, with the current secrets; terminals keep running
         #[arg(long, value_name = "NAME")]
         service: Option<String>,
-        /// Give the service empty volumes, and set their files aside; services that share them restart too
+        /// Give the service empty volumes, and set their files aside; whatever else has them restarts too, even the whole space
         #[arg(long, requires = "service")]
         empty_volumes: bool,
     },

@@ -81,7 +81,7 @@ pub(crate) async fn request_restart(
     let target = routes::RESTART_SERVICE.at([before.id.as_str(), service]);
     let accepted: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
     let Some(limit) = limit else { return Ok(accepted) };
-    let expectation = Expectation::of_service(&before, service);
+    let expectation = Expectation::of_service(&before, service, empty_volumes);
     let end = match outcome(client, &expectation, &accepted.value, limit, progress).await {
         Ok(end) => end.unwrap_or(accepted),
         // Files may be gone although the service has failed.
@@ -89,7 +89,10 @@ pub(crate) async fn request_restart(
             let now = read_space(client, &before.id).await;
             let code = failure.code().to_owned();
             let hints = match now {
-                Ok(now) if now.value.generation == before.generation => {
+                Ok(now)
+                    if now.value.generation == before.generation
+                        || (empty_volumes && !undoing(&now.value, service).is_empty()) =>
+                {
                     consequences(&now.value, service)
                 }
                 _ if empty_volumes => vec![format!(
@@ -104,7 +107,7 @@ pub(crate) async fn request_restart(
     };
     if empty_volumes && undoing(&end.value, service).is_empty() {
         return Err(Failure::operation(format!(
-            "nothing was emptied: another request has restarted service {service} at the same time; try again"
+            "nothing was emptied: another request has restarted service {service} or its space at the same time; try again"
         )));
     }
     Ok(end)
@@ -146,11 +149,20 @@ pub(crate) async fn restart(
     context.output.show(&end.raw, |_| {
         let (space, shown) = (&end.value, clean(service));
         let name = clean(&space.name);
+        let own = service_of(space, service);
+        let is_with_space = empty_volumes && own.is_some_and(|one| one.emptying_restarts_space);
         if limit.is_none() {
-            return format!("Request accepted; follow it with `knot space services {name}`\n");
+            let effect = if is_with_space { ", and the whole space restarts" } else { "" };
+            return format!(
+                "Request accepted{effect}; follow it with `knot space services {name}`\n"
+            );
         }
-        let state = service_of(space, service).map_or(ServiceState::Unknown, |one| one.state);
+        let state = own.map_or(ServiceState::Unknown, |one| one.state);
         let mut text = format!("Restarted service {shown} of {name} in {elapsed}; it is {state}\n");
+        if is_with_space {
+            text +=
+                "The whole space has restarted, because its own container has the volumes too\n";
+        }
         for advice in consequences(space, service) {
             text += &format!("{}\n", clean(&advice));
         }

@@ -28,6 +28,8 @@ pub struct Service {
     pub ports: Vec<Port>,
     /// The names of its volumes.
     pub volumes: Vec<String>,
+    /// Whether the space's own container has one of them. A request for empty volumes then restarts the whole space.
+    pub emptying_restarts_space: bool,
     /// The number of requests to restart it that the home has taken up or refused since the space has started.
     pub restarts: u64,
     /// The volumes that the last of those requests has emptied, each with the volume that has its former files.
@@ -83,7 +85,7 @@ impl fmt::Display for ServiceState {
 #[serde(default, deny_unknown_fields)]
 pub struct RestartService {
     /// Whether the service gets empty volumes. Their files are set aside, and other services with these volumes
-    /// restart too.
+    /// restart too. If the space's own container has one, the whole space restarts.
     pub empty_volumes: bool,
     /// The service's `restarts` as the client has seen it. With it, the request is safe to retry through any server.
     pub restarts: Option<u64>,

@@ -145,18 +145,6 @@ pub trait Services: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
-    /// Describes a process of a running instance that keeps a file in one of these directories open for writing.
-    ///
-    /// # Errors
-    /// The engine fails.
-    fn find_writer<'a>(
-        &'a self,
-        _instance: &'a Instance,
-        _directories: &'a [String],
-    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
-        Box::pin(async { Ok(None) })
-    }
-
     /// Gives host names another address, in a running instance and its services.
     ///
     /// # Errors
@@ -195,18 +183,6 @@ pub trait Services: Send + Sync {
     ) -> BoxFuture<'a, Result<(), StartError>> {
         let cause = "this platform cannot restart a service; restart the space".to_owned();
         Box::pin(async { Err(StartError::Network { cause }) })
-    }
-
-    /// Removes the containers of services that have stopped, so that their next start creates new ones. Systems stay.
-    ///
-    /// # Errors
-    /// The engine has failed.
-    fn remove_named_services<'a>(
-        &'a self,
-        _instance: &'a Instance,
-        _names: &'a [String],
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async { Ok(()) })
     }
 
     /// Opens a stream for one command in a running service, with the service's user, variables and directory.

@@ -20,11 +20,9 @@ pub enum Pause {
     Backup,
     /// A copy of the space reads such files.
     Copy,
-    /// The home empties a volume.
-    Emptying,
     /// The home looks for the space that fills its disk.
     FullDisk,
-    /// A purpose from a newer version.
+    /// A purpose from another version.
     #[serde(other)]
     Unknown,
 }
@@ -34,7 +32,6 @@ impl fmt::Display for Pause {
         f.write_str(match self {
             Self::Backup => "paused for a backup",
             Self::Copy => "paused for a copy",
-            Self::Emptying => "paused while a volume is emptied",
             Self::FullDisk => "paused while its home measures a nearly full disk",
             Self::Unknown => "paused by its home",
         })

@@ -27,7 +27,7 @@ use knot_core::{
     replica::Replica,
 };
 use knot_facts::{Options, editor::Archives, freshness::DataFreshness, journal::Journals};
-use tokio::sync::{Mutex, RwLock, Semaphore, watch};
+use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::{builds::Builds, engines::Engines, helpers::Helpers, logs::Logs, usage::Usages};
@@ -61,8 +61,6 @@ pub(super) struct Context {
     pub(super) departures: knot_core::net::lanes::Widenable,
     /// Held while the record of a volume, or of a space's backups or archives, is changed.
     pub(super) volumes: Mutex<()>,
-    /// Shared by each emptying of a volume. The removal of their spare volumes holds it alone.
-    pub(super) emptying: RwLock<()>,
     /// The names of the volumes that have disappeared from this server's engines, by space.
     pub(super) lost: watch::Sender<BTreeMap<Id<Space>, Vec<String>>>,
     pub(super) disk_stops: disk_stops::DiskStops,

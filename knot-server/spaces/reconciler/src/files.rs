@@ -1,6 +1,5 @@
 //! The volumes of a space, and access to its files: through its agent while it runs, and otherwise through a helper.
 
-pub(crate) mod emptying;
 mod last_run;
 pub(crate) mod measure;
 pub(crate) mod moment;

@@ -100,7 +100,6 @@ impl Service {
             moves: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             departures: Default::default(),
             volumes: Mutex::default(),
-            emptying: Default::default(),
             lost: Default::default(),
             disk_stops: Default::default(),
             stop,

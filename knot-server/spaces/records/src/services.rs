@@ -15,9 +15,14 @@ pub struct ServiceStatus {
     pub restarts: u64,
     /// The names of its volumes, without the checkout.
     pub volumes: Vec<String>,
+    /// Whether the space's own container has one of them, so that emptying them restarts the whole space. Starts under
+    /// release 0.4.0 have not recorded it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub emptying_restarts_space: Option<bool>,
     /// The volumes that the last request has emptied, each with the volume that has its former files.
     pub emptied: BTreeMap<String, String>,
     /// Like `emptied`, but noted before the emptying. After a crash, each volume that exists by that name is the proof.
+    /// It counts only in the phase [`ServicePhase::Restarting`], and then passes to the next generation.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub to_empty: BTreeMap<String, String>,
     /// Why the home has not done all that the last request has asked for.

@@ -1,8 +1,7 @@
 //! The state that servers publish about volumes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use knot_core::generation::Generation;
 use serde::{Deserialize, Serialize};
 
 /// The state of a volume that a server publishes for its own engine.
@@ -17,16 +16,6 @@ pub struct VolumeStatus {
     /// Archived volumes that the engine no longer lists. They count as archived again if they return.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pruned: BTreeSet<String>,
-    /// The ids on the engine that an emptying of the volume has used. The server removes those to which no document leads.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub spare: BTreeSet<String>,
-    /// The spare ids that were emptied in place, each with the generation of the space that has them mounted. They can
-    /// have new files, so the server never removes them.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub mounted: BTreeMap<String, Generation>,
-    /// The id on the engine that has stood in for the volume during its last emptying in place.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub substitute: Option<String>,
     /// The cause, if creating, resizing or removing the volume failed.
     #[serde(default)]
     pub cause: Option<String>,

@@ -140,6 +140,7 @@ services:
     let shown: Value = serde_json::from_str(&shown).unwrap();
     assert_eq!(shown["service_volumes"], json!(["db-data"]));
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
+    assert_eq!(scene.space(&space)["generation"], shown["generation"]);
     assert_has(emptied, &["knot volume reattach", "restarts the whole space", "are gone in db"]);
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
 }
@@ -156,7 +157,7 @@ fn root_sees_the_new_files_of_an_emptied_volume() {
     scene.knot(&format!("space restart {space} --service db --empty-volumes"));
     scene.knot(&format!("backup restore {space}"));
     scene.wait_until_running(&space);
-    scene.knot(&format!("volume reattach {space}:{volume}-old-5 --to {volume}"));
+    scene.knot(&format!("volume reattach {space}:{volume}-old-4 --to {volume}"));
     assert_eq!(scene.shell(&space, &format!("cat /.volumes/{volume}/seed")), "later\n");
 }
 
@@ -174,11 +175,10 @@ fn podman_fills_an_emptied_volume_again() {
 fn the_home_completes_an_emptying_after_its_crash() {
     let Some(mut scene) = Scene::new(Site::docker(1), DEVCONTAINER) else { return };
     let (space, volume) = space_with_rows(&scene);
-    // Their deletion takes long enough for the kill.
-    scene.shell(&space, &format!("cd /.volumes/{volume}; seq 30000 | xargs touch"));
+    scene.shell(&space, &format!("echo old > /.volumes/{volume}/row"));
     let restart = ["space", "restart", space.as_str(), "--service", "db", "--empty-volumes"];
     let mut request = scene.command(&restart).spawn().unwrap();
-    eventually("the copy", || {
+    eventually("the unused volume", || {
         let volumes = scene.site.cluster.get(0, "/volumes").ok();
         volumes.to_string().contains("-old-1").then_some(())
     });
@@ -186,20 +186,16 @@ fn the_home_completes_an_emptying_after_its_crash() {
     request.kill().ok();
     request.wait().unwrap();
     scene.site_mut().cluster.run(0);
-    eventually("the end of the restart", || {
-        (!states(&scene, &space).contains("restarting")).then_some(())
-    });
+    scene.wait_until_running(&space);
     let name = scene.space(&space)["name"].as_str().unwrap().to_owned();
     let undo = format!("knot volume reattach {name}:{volume}-old-1 --to {volume}");
-    let shown = eventually("the way back", || {
-        Some(scene.knot(&format!("space show {space}"))).filter(|shown| shown.contains(&undo))
-    });
-    assert_has(shown, &[&format!("{volume} was emptied, and {volume}-old-1 has its files")]);
-
-    scene.knot(&format!("space restart {space} --service db"));
-    let read = format!("cd /.volumes/{volume}; echo new > row; ls; wget -qO- db:5432/row");
+    assert_has(scene.knot(&format!("space show {space}")), &[&undo]);
+    let read = format!(
+        "cd /.volumes; ls -d {volume}-old-*; cat {volume}-old-1/row; cd {volume}; ls; \
+         echo new > row; wget -qO- db:5432/row"
+    );
     let files = eventually("the agent", || scene.try_shell(&space, &read).ok());
-    assert_eq!(files, "row\nseed\nstarts\nnew\n");
+    assert_eq!(files, format!("{volume}-old-1\nold\nseed\nstarts\nnew\n"));
 }
 
 /// Returns a space that runs as root, and the name of a volume that the image of its service `db` fills.
@@ -229,46 +225,19 @@ volumes: {rows: {}}
 fn empty_under_root(scene: &Scene) -> (String, String) {
     let (space, volume) = space_with_rows(scene);
     let in_volume = |script: &str| scene.shell(&space, &format!("cd /.volumes/{volume}; {script}"));
-    for round in ["first", "second"] {
+    for (round, number) in [("first", 1), ("second", 2)] {
         in_volume(&format!(
             "mkdir {round}; head -c 20000000 /dev/urandom > {round}/a; echo 2 > seed"
         ));
-        scene.knot(&format!("space restart {space} --service db --empty-volumes"));
+        let said = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
+        assert_has(said, &["The whole space has restarted", &format!(":{volume}-old-{number} ")]);
         assert_eq!(in_volume("ls; cat seed starts"), "seed\nstarts\n1\nstart\n");
         assert_eq!(in_volume("echo new > row; wget -qO- db:5432/row"), "new\n");
     }
 
-    in_volume("exec 3>> row; setsid sleep 999 >/dev/null 2>&1 & echo $! > /tmp/writer");
-    let mut refused =
-        scene.command(&["space", "restart", &space, "--service", "db", "--empty-volumes"]);
-    let mut assert_refused = |words: &str| {
-        let refusal = String::from_utf8(refused.output().unwrap().stderr).unwrap();
-        assert_has(refusal, &[words, &format!("(sleep) is writing /.volumes/{volume}/row")]);
-        assert_eq!(in_volume("kill $(cat /tmp/writer); cat row"), "new\n");
-    };
-    assert_refused("nothing was emptied");
-    // This one opens the file once the service has stopped.
-    in_volume(
-        "setsid sh -c 'until grep -q ^255.*db /etc/hosts; do usleep 20000; done; exec sleep 999 3>> row' >/dev/null 2>&1 & echo $! > /tmp/writer",
-    );
-    assert_refused("emptying its volumes failed");
-
-    // Each write during an emptying is in the old volume or in the new one.
-    in_volume(
-        "setsid sh -c 'for n in $(seq 9999); do [ -e /tmp/end ] && break; touch w$n; usleep 20000; done; touch /tmp/ended' >/dev/null 2>&1 &",
-    );
-    scene.knot(&format!("space restart {space} --service db --empty-volumes"));
-    let new = in_volume("touch /tmp/end; until [ -e /tmp/ended ]; do usleep 10000; done; ls");
-
     scene.knot(&format!("volume reattach {space}:{volume}-old-1 --to {volume}"));
     scene.wait_until_running(&space);
     assert_eq!(in_volume("ls; cat seed; wc -c < first/a"), "first\nseed\nstarts\n2\n20000000\n");
-    let all = new + &scene.shell(&space, &format!("ls /.volumes/{volume}-old-3"));
-    let mut numbers = Vec::from_iter(
-        all.lines().filter_map(|name| name.strip_prefix('w')?.parse::<usize>().ok()),
-    );
-    numbers.sort_unstable();
-    assert!(numbers.len() > 1 && numbers.iter().copied().eq(1..=numbers.len()), "{numbers:?}");
     (space, volume)
 }
 

@@ -13,7 +13,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{change, to_change};
+use super::{change, start, to_change};
 
 /// Returns the home's record of a space.
 fn status_of(app: &App, space: &Doc<Space>) -> SpaceStatus {
@@ -95,6 +95,9 @@ pub async fn restart(
             Code::InvalidValue,
             "it has no volume to empty; restart it without that",
         ));
+    }
+    if wanted.empty_volumes && recorded.emptying_restarts_space != Some(false) {
+        start::check_restart(app, caller, &space).await?;
     }
     let (generation, now) = (status.generation, app.replica.now());
     // A client may have seen a newer record than this server, but a number from the future must not wait for its turn.

@@ -7,7 +7,7 @@ use knot_backups::volumes::{audience::is_of_other_owner, catalogue};
 use knot_core::{
     generation::Generation,
     id::{Author, ChangeHash, Id, ServerId},
-    model::{DesiredState, ObservedState, Persist, Repository, Space, Template, Volume},
+    model::{DesiredState, ObservedState, Persist, Repository, Space, Template, User, Volume},
     replica::{CausalityToken, Committed, Doc},
 };
 use knot_engine::Platform;
@@ -21,7 +21,10 @@ use knot_server_state::{
     access::{
         Caller, check_isolation, lookup::Lookup, permissions::SpaceAction, starts_on_connect,
     },
-    app::{App, locks::while_holding},
+    app::{
+        App,
+        locks::{Held, while_holding},
+    },
     problem::{Code, Problem},
 };
 
@@ -106,15 +109,8 @@ async fn set_running(
     let author = caller.map_or(Author::Server(app.replica.me()), Caller::author);
     let template: Doc<Template> =
         app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
-    check_owner(app, space)?;
-    check_dependencies(app, caller, space)?;
-    if ended.is_some() {
-        check_can_restart(app, space, space.placement.server).await?;
-        check_has_volumes(app, space, &template)?;
-    }
+    let quota = admit(app, caller, space, &template, ended.is_some()).await?;
     let last = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
-    let change = Change::Start { space: space.id(), template: &template };
-    let quota = quota::admit(app, caller, space.owner(), change).await?;
     let heads = template_heads(&template);
     let variables = resolved_template::variables_token(&app.replica, &template);
     let request = order::request(space.id(), DesiredState::Running);
@@ -145,6 +141,35 @@ async fn set_running(
         Ok(())
     });
     Ok(while_holding(&app.replica, quota, edited).await?)
+}
+
+/// Checks that a space may start or restart. Returns the lock of its owner's quota.
+async fn admit(
+    app: &App,
+    caller: Option<&Caller>,
+    space: &Doc<Space>,
+    template: &Doc<Template>,
+    is_restart: bool,
+) -> Result<Option<Held<Id<User>>>, Problem> {
+    check_owner(app, space)?;
+    check_dependencies(app, caller, space)?;
+    if is_restart {
+        check_can_restart(app, space, space.placement.server).await?;
+        check_has_volumes(app, space, template)?;
+    }
+    quota::admit(app, caller, space.owner(), Change::Start { space: space.id(), template }).await
+}
+
+/// Makes the checks of [`restart`], for a request that lets the home restart a space. The caller may start the space.
+pub(super) async fn check_restart(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+) -> Result<(), Problem> {
+    check_isolation(app, caller, space.template, space.placement.server)?;
+    let template: Doc<Template> =
+        app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
+    admit(app, Some(caller), space, &template, true).await.map(drop)
 }
 
 /// Returns an error if a space works now, and could not start again on a server. A restart, a restore and a move

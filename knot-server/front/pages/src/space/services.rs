@@ -27,6 +27,7 @@ pub(super) struct ServiceRow {
     pub(super) may_restart: bool,
     /// The names of the volumes that the user may empty; empty for none.
     pub(super) volumes: String,
+    pub(super) emptying_restarts_space: bool,
 }
 
 /// A port that a service listens on.
@@ -73,6 +74,7 @@ pub(super) fn rows(visit: &SpaceVisit, ports: &Ports) -> Vec<ServiceRow> {
             terminal: (may_run && row.has_terminal()).then(|| service_page(&row.id, &service.name)),
             may_restart,
             volumes: if may_empty { service.volumes.join(", ") } else { String::new() },
+            emptying_restarts_space: service.emptying_restarts_space,
         }
     };
     let services = row.setup.as_ref().map(|setup| setup.service_states.as_slice());

@@ -36,6 +36,7 @@ pub(crate) fn recorded(space: &Space, status: &SpaceStatus) -> Vec<Service> {
             detail: problem.filter(|_| has_trouble).map(|one| one.message.clone()),
             ports: Vec::new(),
             volumes: own.volumes,
+            emptying_restarts_space: own.emptying_restarts_space == Some(true),
             restarts: own.restarts,
             emptied,
             refusal: own.refusal,

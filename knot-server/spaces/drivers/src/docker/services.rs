@@ -10,7 +10,7 @@ use bollard::models::ContainerSummaryStateEnum;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use knot_core::agent::{
     system::MEASURE,
-    workspace::{DEPENDENCIES_PATH, FIND_WRITER, ServicePorts},
+    workspace::{DEPENDENCIES_PATH, ServicePorts},
 };
 use knot_engine::{
     CommandStream, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Mount,
@@ -186,18 +186,6 @@ impl Services for Docker {
         Box::pin(self.name_itself(instance, names))
     }
 
-    fn find_writer<'a>(
-        &'a self,
-        instance: &'a Instance,
-        directories: &'a [String],
-    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
-        Box::pin(self.ask("look for open files", move |client| async move {
-            let command = [&[AGENT_PATH, FIND_WRITER].map(str::to_owned), directories].concat();
-            let output = self.run_as_root(&client, &instance.id.0, &command, CHECK_TIMEOUT).await?;
-            Ok(output.map_err(std::io::Error::other)?.lines().next().map(str::to_owned))
-        }))
-    }
-
     fn set_hosts<'a>(
         &'a self,
         instance: &'a Instance,
@@ -239,18 +227,6 @@ impl Services for Docker {
             let systems = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
             Ok(dismiss_all(&client, &systems).await.map_err(failed)?)
         })
-    }
-
-    fn remove_named_services<'a>(
-        &'a self,
-        instance: &'a Instance,
-        names: &'a [String],
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(self.ask("remove a service", move |client| async move {
-            let services = named(&client, instance, names).await?;
-            let ids = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
-            dismiss_all(&client, &ids).await
-        }))
     }
 
     fn enter_service<'a>(

@@ -109,7 +109,7 @@ pub(super) async fn run(
     Ok(outcome)
 }
 
-/// Returns whether a service of a running space restarts. That may pause the space, and give it other volumes.
+/// Returns whether a service of a running space restarts. That may give the space other volumes.
 pub(super) fn is_restarting(context: &Context, space: Id<Space>) -> bool {
     let status: SpaceStatus = context.replica.record(space, context.me).unwrap_or_default();
     let mut services = status.workspace.iter().flat_map(|all| all.service_states.values());

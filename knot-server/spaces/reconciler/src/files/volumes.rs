@@ -15,7 +15,6 @@ mod orphans;
 mod remains;
 mod retained;
 mod returning;
-pub(super) mod spares;
 mod trees;
 mod twins;
 mod undeleted;
@@ -52,7 +51,7 @@ pub(crate) use self::{
     undeleted::pass_to,
 };
 use super::origins;
-use crate::context::Context;
+use crate::{context::Context, migrations};
 
 /// The name of the volume with the home directory of a development container's user.
 pub(crate) const HOME_VOLUME: &str = "user-home";
@@ -64,7 +63,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to collect changes of volumes, so that they are handled together.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
-pub(super) fn spec(volume: &Volume, id: Uuid) -> VolumeSpec {
+fn spec(volume: &Volume, id: Uuid) -> VolumeSpec {
     let kind = Some(volume.volume_kind.clone()).filter(|kind| !kind.is_empty());
     VolumeSpec { id, name: volume.name.clone(), size: volume.size, kind, has_files: false }
 }
@@ -200,6 +199,10 @@ async fn apply_documents(
         let space =
             context.replica.get(volume.space).or_else(|| context.replica.deleted(volume.space));
         let spec = spec(&volume, engine_id(id, &volume, space.as_deref()));
+        if !migrations::volumes::new_archives(context, id).is_empty() {
+            // Each change converts the record.
+            change(context, id, |_| ()).await?;
+        }
         if volume.reattach.is_some() {
             aside::release(context, id).await?;
         }
@@ -207,7 +210,6 @@ async fn apply_documents(
         if !context.freshness.of(volume.space).may_act() {
             continue;
         }
-        spares::remove(context, &volume, &**driver).await?;
         archives::compare(context, &volume, spec.id, platform, engine_volumes).await?;
         if volume.dropped && volume.discard.contains(&spec.id.to_string()) {
             if status(context, id).engine_id == Some(spec.id.to_string())
@@ -356,6 +358,7 @@ async fn change(
     let _guard = context.volumes.lock().await;
     let before = status(context, id);
     let mut now = before.clone();
+    now.archived.extend(migrations::volumes::new_archives(context, id));
     update(&mut now);
     if now == before {
         return Ok(());

@@ -6,7 +6,8 @@ use knot_core::{agent::workspace::MAX_PORT_OWNERS, clock::Timestamp, model::Obse
 use knot_engine::Platform;
 use knot_facts::{expiry::MAX_LEAD, notices::derive_texts};
 use knot_records::{
-    CauseKind, NoticeLifetime, NoticeTopic, SpaceHealth, SpaceNotice, SpaceStatus, WorkspaceStatus,
+    CauseKind, NoticeLifetime, NoticeTopic, ServicePhase, ServiceStatus, SpaceHealth, SpaceNotice,
+    SpaceStatus, WorkspaceStatus,
 };
 
 use super::{
@@ -133,6 +134,7 @@ fn change(status: &mut SpaceStatus, event: Event, now: Timestamp) {
         }
         Event::RestartRefused(notice) => {
             status.refused_restarts = Some(status.refused_restarts.unwrap_or(0).saturating_add(1));
+            refuse_emptyings(status, &notice.message);
             note(status, notice);
         }
         Event::StepFailed(kind, why) => (status.cause_kind, status.cause) = (Some(kind), Some(why)),
@@ -230,6 +232,7 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
         before.files.empty_for = Some(start.generation);
     }
     let earlier_config_hash = super::ran_with(&before);
+    let service_states = open_emptyings(&before, start.generation.term);
     // Users keep links to ports, in any term.
     let owners = before
         .workspace
@@ -251,6 +254,7 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
             image_size,
             volumes,
             port_owners,
+            service_states,
             ..Default::default()
         }
         .into()
@@ -280,6 +284,39 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
         work: before.work,
         work_files: before.work_files,
         ..SpaceStatus::default()
+    }
+}
+
+/// Returns the services whose volumes the next start in a term must empty. A stop or a lasting failure ends such a
+/// request: it would surprise the user of a later start.
+fn open_emptyings(before: &SpaceStatus, term: u64) -> BTreeMap<String, ServiceStatus> {
+    let has_ended = before.generation.term != term
+        || before.state == ObservedState::Stopped
+        || (before.state == ObservedState::Failed && before.retry.is_none());
+    let mut open = BTreeMap::<String, ServiceStatus>::new();
+    let Some(workspace) = before.workspace.as_ref().filter(|_| !has_ended) else { return open };
+    for (name, service) in &workspace.service_states {
+        let to_empty = match service.phase {
+            ServicePhase::Restarting => &service.to_empty,
+            // An unfinished start has emptied these. The next one finds that, and reports it again.
+            _ if before.provisioned.is_none() => &service.emptied,
+            _ => continue,
+        };
+        if !to_empty.is_empty() {
+            let next = open.entry(name.clone()).or_default();
+            (next.phase, next.to_empty) = (ServicePhase::Restarting, to_empty.clone());
+        }
+    }
+    open
+}
+
+/// Ends the requests to empty volumes that wait for a restart of the space.
+fn refuse_emptyings(status: &mut SpaceStatus, why: &str) {
+    for service in status.workspace.iter_mut().flat_map(|all| all.service_states.values_mut()) {
+        if service.phase == ServicePhase::Restarting && !service.to_empty.is_empty() {
+            (service.phase, service.refusal) = (ServicePhase::Settled, Some(why.to_owned()));
+            service.to_empty.clear();
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use knot_core::{
 };
 use knot_engine::Platform;
 use knot_facts::migrations::notices::upgrade;
-use knot_records::{CauseKind, Incoming, WorkspaceStatus};
+use knot_records::{CauseKind, Incoming, ServicePhase, WorkspaceStatus};
 
 use super::{apply::MAX_PER_TOPIC, *};
 use crate::plan::Cause;
@@ -184,6 +184,34 @@ fn a_transfer_does_not_overrule_a_stand_in() {
     let at = Moment { engine_index: Some(9), ..Moment::default() };
     let index = |event| apply(SpaceStatus::default(), event, at).engine_index;
     assert_eq!([installed_inexactly(), Event::JobSeen(None), begun(1)].map(index), [0, 9, 9]);
+}
+
+#[test]
+fn a_request_to_empty_volumes_passes_to_the_next_start_unless_it_has_ended() {
+    let set_up = |phase, is_done: bool| {
+        let mut workspace = WorkspaceStatus::default();
+        let db = workspace.service_states.entry("db".to_owned()).or_default();
+        db.phase = phase;
+        let names = if is_done { &mut db.emptied } else { &mut db.to_empty };
+        names.insert("rows".to_owned(), "rows-old-1".to_owned());
+        Event::SetUp(Some(Box::new(workspace)))
+    };
+    let is_open = |events: &[Event]| {
+        let asked =
+            [begun(1), provisioned(Platform::Docker), set_up(ServicePhase::Restarting, false)];
+        let status = after(after(SpaceStatus::default(), &asked), events);
+        let next = after(status, &[begun(9)]).workspace.unwrap();
+        next.service_states.get("db").is_some_and(|db| db.to_empty.contains_key("rows"))
+    };
+    let done = || set_up(ServicePhase::Settled, true);
+    assert!(is_open(&[Event::Entered(Stopping)]));
+    assert!(is_open(&[begun(2)]));
+    assert!(is_open(&[begun(2), done()]));
+    assert!(!is_open(&[begun(2), done(), provisioned(Platform::Docker)]));
+    assert!(!is_open(&[set_up(ServicePhase::Settled, false)]));
+    assert!(!is_open(&[Event::Entered(Stopped)]));
+    assert!(!is_open(&[begun(2), failed(Cause::NoAgent)]));
+    assert!(!is_open(&[Event::RestartRefused(notices::restart_refused(false, "no image"))]));
 }
 
 #[test]

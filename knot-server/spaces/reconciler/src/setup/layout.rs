@@ -95,6 +95,7 @@ impl Setup<'_> {
         let has_images = self.examine_services(&mut draft.services, &mut draft.caches).await;
         self.add_volumes(&mut draft, has_images && !self.is_makeshift(origin));
         let used = BTreeSet::from_iter(draft.volumes.keys().cloned());
+        self.empty_volumes(&used).boxed().await?;
         volumes::aside::reattach(self.context, self.space, &**self.driver, &used).boxed().await?;
         let Draft {
             mut spec,
@@ -219,6 +220,16 @@ impl Setup<'_> {
                 },
             },
         })
+    }
+
+    /// Empties those of the `used` volumes for which the previous generation has ended.
+    async fn empty_volumes(&self, used: &BTreeSet<String>) -> Result<(), Failure> {
+        let workspace = record::read(self.context, self.space.id()).workspace.unwrap_or_default();
+        for mut service in workspace.service_states.into_values() {
+            service.to_empty.retain(|name, _| used.contains(name));
+            volumes::aside::empty(self.context, self.space, &service.to_empty).await?;
+        }
+        Ok(())
     }
 
     /// Provides the space's image, and adds a volume for each of its `VOLUME`s, and for Docker inside it.

@@ -39,6 +39,7 @@ use super::{
         STEP, log_output, names_of, record_failure, record_restarts, withdraw_names,
     },
 };
+use crate::files::volumes::aside;
 
 /// How long a service may take to pass its health check.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(5 * 60);
@@ -105,6 +106,18 @@ impl Startup {
             Some(&mount.volume.name) != checkout && !self.substitutes.contains(&mount.volume.name)
         })
     }
+
+    /// Like [`Self::volumes_of`], by names, and sorted.
+    fn volume_names(&self, service: &str) -> Vec<String> {
+        let specs = self.services.iter().filter(|(spec, _)| spec.name == service);
+        let mounts = specs.flat_map(|(spec, _)| self.volumes_of(spec));
+        Vec::from_iter(BTreeSet::from_iter(mounts.map(|mount| mount.volume.name.clone())))
+    }
+
+    /// Returns whether the space's own container has one of these volumes.
+    fn mounts_any(&self, volumes: &[String]) -> bool {
+        volumes.iter().any(|name| self.mounted.contains_key(name))
+    }
 }
 
 impl Setup<'_> {
@@ -115,13 +128,18 @@ impl Setup<'_> {
         instance: &Instance,
         startup: &Startup,
     ) -> Result<(), Failure> {
+        // The services whose volumes this start had to empty. It may no longer have them all.
+        let mut requests = BTreeMap::<String, ServiceStatus>::new();
+        self.reporter.update(|all| requests = take(&mut all.service_states));
         let Some(engine) = self.driver.services().filter(|_| !startup.services.is_empty()) else {
             return Ok(());
         };
         for (spec, _) in &startup.services {
             let mut status = ServiceStatus::default();
-            let volumes = startup.volumes_of(spec).map(|mount| mount.volume.name.clone());
-            status.volumes.extend(BTreeSet::from_iter(volumes));
+            let request = requests.remove(&spec.name).unwrap_or_default();
+            status.volumes = startup.volume_names(&spec.name);
+            status.emptying_restarts_space = Some(startup.mounts_any(&status.volumes));
+            status.emptied = aside::emptied(self.context, self.space.id(), &request.to_empty);
             self.reporter.update(|all| drop(all.service_states.insert(spec.name.clone(), status)));
         }
         let step = self.reporter.begin(STEP).await;

@@ -1,16 +1,20 @@
-//! Volumes disappear from their engine or their template.
+//! Volumes disappear from their engine or their template, or are emptied.
 
-use std::{fs, time::Duration};
+use std::{collections::BTreeMap, fs};
 
 use knot_core::{
+    generation::Generation,
     id::{Author, Id},
-    model::{Reattach, Volume},
+    model::{ObservedState, Reattach, Volume},
 };
 use knot_engine::VolumeSpec;
+use knot_records::{ServicePhase, SpaceStatus};
+use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::{
+    faults::{Call, Fault},
     oracle::{Files, read_files},
     user::files,
     world::{World, play},
@@ -156,9 +160,68 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
     });
 }
 
-/// Leaves what an interrupted emptying of `data` does. Returns the id on the engine that the running space has.
+/// Kills the home just after it has recorded a request to empty `data`. The simulated engines run no services.
+async fn crash_after_request_to_empty(world: &mut World) {
+    let home = world.replica_of(0);
+    let mut status: SpaceStatus = home.record(world.space, world.id(0)).unwrap();
+    let services = &mut status.workspace.get_or_insert_default().service_states;
+    let db = services.entry("db".to_owned()).or_default();
+    db.phase = ServicePhase::Restarting;
+    db.to_empty.insert("data".to_owned(), "data-old-1".to_owned());
+    home.publish_record(world.space, &status).await.unwrap();
+    world.kill(0).await;
+    world.run(0);
+}
+
+#[test]
+fn a_restart_empties_a_volume_once_wherever_its_home_is_killed() {
+    for (call, fault) in [
+        (Call::Stop, Fault::KillsAfter),
+        (Call::EnsureVolume, Fault::KillsBefore),
+        (Call::EnsureVolume, Fault::KillsAfter),
+        (Call::Start, Fault::KillsAfter),
+    ] {
+        play(12, async |world| {
+            world.start().await;
+            world.write("work", "thesis");
+            world.oracle.lock().chosen(world.space.uuid(), Files::new());
+            let directory = world.mounts().unwrap().remove("/data").unwrap();
+            let (own, first) =
+                (world.volume_status("data", 0).engine_id, world.status().generation);
+            world.inject(0, call, 0, fault);
+            crash_after_request_to_empty(world).await;
+            let runs_again = |world: &World| {
+                let status = world.status();
+                status.generation > first && status.state == ObservedState::Running
+            };
+            world.until("the restart", |world| runs_again(world).then_some(())).await;
+            world.assert_files(&[]);
+            assert!(world.notice().contains("dev:data-old-1 --to data"), "{}", world.notice());
+
+            world.write("work", "draft");
+            world.restart_space().await;
+            world.assert_files(&[("work", "draft")]);
+            assert_eq!(read_files(&directory), files(&[("work", "thesis")]));
+            assert_eq!(world.volume_status("data-old-1", 0).engine_id, own);
+            assert!(world.volume_status("data", 0).archived.is_empty());
+            assert!(!world.volume("data").dropped && !is_exchanged(world, "data"));
+            assert_eq!(world.volumes(0).len(), 2);
+        });
+    }
+}
+
+/// The record of a volume while release 0.4.0 empties it in place.
+#[derive(Serialize)]
+struct EmptiedInPlace {
+    engine_id: String,
+    spare: Vec<String>,
+    mounted: BTreeMap<String, Generation>,
+    substitute: String,
+}
+
+/// Leaves what that release does if it is interrupted with `data`. Returns the id on the engine that the space has.
 async fn interrupt_emptying(world: &World) -> String {
-    let mut status = world.volume_status("data", 0);
+    let own = world.volume_status("data", 0).engine_id.unwrap();
     let spec = VolumeSpec { id: Uuid::from_u128(1), name: "data".to_owned(), ..Default::default() };
     world.engines[0].driver(CancellationToken::new()).ensure_volume(&spec).await.unwrap();
     let reattach = Reattach { engine: spec.id, volumes_reset_at: world.doc().volumes_reset_at };
@@ -168,33 +231,31 @@ async fn interrupt_emptying(world: &World) -> String {
         Ok(())
     });
     edit.await.unwrap();
-    let own = status.engine_id.replace(spec.id.to_string()).unwrap();
-    status.substitute = Some(spec.id.to_string());
-    status.spare.insert(own.clone());
-    status.mounted.insert(own.clone(), world.status().generation);
-    home.publish_record(id, &status).await.unwrap();
+    let record = EmptiedInPlace {
+        engine_id: spec.id.to_string(),
+        spare: vec![own.clone(), spec.id.to_string()],
+        mounted: BTreeMap::from([(own.clone(), world.status().generation)]),
+        substitute: spec.id.to_string(),
+    };
+    home.publish_record(id, &record).await.unwrap();
     own
 }
 
 #[test]
-fn writes_after_an_interrupted_emptying_become_a_dropped_volume_at_the_stop() {
+fn the_files_of_an_interrupted_emptying_in_place_become_an_archive() {
     play(11, async |world| {
         world.start().await;
         let directory = world.mounts().unwrap().remove("/data").unwrap();
         let own = interrupt_emptying(world).await;
         world.write("work", "late");
         world.oracle.lock().chosen(world.space.uuid(), Files::new());
-        world.pass(Duration::from_secs(30)).await;
-        assert_eq!(world.volume_status("data-rest-1", 0).engine_id, None);
+        let is_archived = |world: &World| world.volume_status("data", 0).archived.contains(&own);
+        world.until("the archive", |world| is_archived(world).then_some(())).await;
 
-        world.stop().await;
-        let is_told = |world: &World| world.notice().contains("dev:data-rest-1 --to data");
-        world.until("the notice", |world| is_told(world).then_some(())).await;
-        world.start().await;
+        world.restart_space().await;
         world.assert_files(&[]);
-        assert_eq!(world.volume_status("data-rest-1", 0).engine_id, Some(own));
+        assert!(is_archived(world));
         assert_eq!(read_files(&directory), files(&[("work", "late")]));
-        assert!(world.volume_status("data", 0).mounted.is_empty());
     });
 }
 

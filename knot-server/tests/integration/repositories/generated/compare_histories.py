@@ -67,7 +67,7 @@ def judge(site: Site, history: History) -> tuple[Verdict, list[str]]:
         with knot_side(site, history) as knot:
             for number, (step, expected) in enumerate(zip(history.steps, expectations, strict=True)):
                 place = f"step {number}"
-                has_notes = differences.keeps_the_same_containers(step, history.persists_all)
+                has_notes = differences.keeps_the_same_containers(step)
                 lines = compare(knot, step, expected, knot.play(step), has_notes)
                 if step.interlude and not lines:
                     place = f"the interlude of step {number}"

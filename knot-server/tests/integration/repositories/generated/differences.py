@@ -13,13 +13,12 @@ def comparable(facts: set[str], services: Services) -> set[str]:
     return {fact for fact in facts if not any(one.host and f" {one.name}:{PORT} " in fact for one in services)}
 
 
-def keeps_the_same_containers(step: Step, persists_all: bool) -> bool:
+def keeps_the_same_containers(step: Step) -> bool:
     """Returns whether both sides keep the same files outside volumes in a step.
 
-    A rebuild resets each container, and Compose only the changed ones. Empty volumes need new containers on both sides,
-    but `persist: all` carries the files over.
+    A rebuild resets each container, and Compose only the changed ones. For empty volumes, knot restarts the whole space.
     """
-    return step.action != Action.REBUILD and not (step.action == Action.EMPTY and persists_all)
+    return step.action not in (Action.REBUILD, Action.EMPTY)
 
 
 def without_notes(facts: set[str]) -> set[str]:

@@ -149,7 +149,7 @@ class History:
     def next_step(self, running: Services) -> Step:
         is_pending = self.edited != running and not self.is_half_written
         others = running[1:]
-        # Only a restart of the space could take a volume from `app`.
+        # Under Compose, `app` would need a new container to lose a volume.
         emptiable = [one for one in others if one.volumes() and not one.shares_volume(running[0])]
         weights = {
             Action.EDIT: 1 if is_pending else 8,

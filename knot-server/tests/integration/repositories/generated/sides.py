@@ -48,8 +48,8 @@ class Starts:
 
 
 def restarts_all(step: Step) -> bool:
-    """Returns whether knot starts each container. Compose leaves those alone whose settings are the same."""
-    return step.action in (Action.START, Action.REBUILD)
+    """Returns whether knot starts each container. Compose leaves those alone whose settings and volumes are the same."""
+    return step.action in (Action.START, Action.REBUILD, Action.EMPTY)
 
 
 @dataclass

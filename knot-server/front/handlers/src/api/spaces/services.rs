@@ -29,6 +29,7 @@ handlers! {
     /// It keeps the Compose files and the template revision of the space's start.
     /// Services that share its network restart with it. The response comes at once: in `setup.service_states`, the
     /// service is `restarting`, and then `starting` until it has passed its health check.
+    /// If `empty_volumes` restarts the whole space, the service has `emptied` in the next generation.
     RESTART_SERVICE => restart { request_body = RestartService, responses((status = 200, body = Space)) }
 }
 

@@ -1,21 +1,22 @@
-//! Gives a declared volume other files, and keeps the replaced ones as a dropped volume of the space.
+//! Gives a declared volume other files or none, and keeps the replaced ones as a dropped volume of the space.
 //!
 //! No file is copied: documents exchange their ids on the engine, in one commit. So after a crash, all files have exactly
 //! one name. Records follow later, and [`release`] corrects those that have not.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
     id::{Author, Id},
-    model::{Reattach, Space, Volume},
+    model::{Placement, Reattach, Space, Template, Volume},
     replica::{Batch, Doc, EditError},
+    schema::Edit,
 };
 use knot_engine::Driver;
-use knot_facts::{indexes::volumes_of, volumes::engine_id};
+use knot_facts::{failure::Failure, indexes::volumes_of, volumes::engine_id};
 use knot_records::VolumeStatus;
 use uuid::Uuid;
 
-use super::{change, clear_status, discard_declared, missing::has_files};
+use super::{change, clear_status, declare, discard_declared, missing::has_files, spec};
 use crate::{
     context::Context,
     record::{self, notices},
@@ -23,52 +24,69 @@ use crate::{
 
 /// Maximum length of the part of a new name that comes from the old one.
 const MAX_STEM_LEN: usize = 52;
-/// The word in the name of a volume with replaced files.
-pub(crate) const OLD: &str = "old";
-/// The word in the name of a volume with the files that an interrupted deletion has left.
-pub(in crate::files) const REST: &str = "rest";
 
-/// Gives a volume the files with the id `new` on the engine, and a dropped volume those with the id `old`. Tells the
-/// users, and returns the name of that volume, which has the `word`.
-pub(in crate::files) async fn replace(
-    context: &Context,
-    space: &Doc<Space>,
-    target: &Doc<Volume>,
-    old: Uuid,
-    new: Uuid,
-    word: &str,
-) -> Result<Option<String>, EditError> {
-    let batch = Batch::new(Author::Server(context.me));
-    let aside = exchange(context, space, target, old, new, word, batch).await?;
-    if let Some(aside) = &aside {
-        let notice = notices::volume_replaced(&space.name, aside, &target.name);
-        record::warn(context, space.id(), notice).await?;
+/// The names of volumes, each with the name for its old files.
+pub(crate) type OldNames = BTreeMap<String, String>;
+
+/// Chooses the names that the files of these volumes get from [`empty`].
+pub(crate) fn old_names(context: &Context, space: Id<Space>, volumes: &[String]) -> OldNames {
+    let mut all = OldNames::new();
+    for name in volumes {
+        let old = free_name(context, space, name, &all);
+        all.insert(name.clone(), old);
     }
-    Ok(aside)
+    all
 }
 
-/// Gives a dropped volume the files that an interrupted emptying of `target` has left at `engine`, and tells the users.
-pub(super) async fn keep_rest(
+/// Sets the files of these volumes aside, and tells the users. No running container of the space may have them. The
+/// next start creates each volume as a new one, unless [`create`] has.
+///
+/// A name that is taken proves that its volume was emptied, so a repeated call changes nothing.
+pub(crate) async fn empty(
     context: &Context,
     space: &Doc<Space>,
-    target: &Doc<Volume>,
-    engine: Uuid,
+    names: &OldNames,
 ) -> Result<(), EditError> {
-    let mut batch = Batch::new(Author::Server(context.me));
-    let rest = set_aside(context, space, target, engine, REST, &mut batch).await?;
-    context.replica.commit(batch).await?;
-    let notice = notices::volume_replaced(&space.name, &rest, &target.name);
-    record::warn(context, space.id(), notice).await
+    for (name, old) in names {
+        let Some(target) = context.replica.get(Volume::id_of(space.id(), name)) else { continue };
+        if is_taken(context, space.id(), old) || !has_files(context, space, &target) {
+            continue;
+        }
+        let mut batch = Batch::new(Author::Server(context.me));
+        set_aside(context, space, &target, old, &mut batch).await?;
+        let volumes_reset_at = space.volumes_reset_at;
+        batch.edit(target.id(), move |edit| {
+            vacate(edit, volumes_reset_at);
+            Ok(())
+        });
+        context.replica.commit(batch).await?;
+        release(context, target.id()).await?;
+        record::warn(context, space.id(), notices::volume_replaced(&space.name, old, name)).await?;
+    }
+    Ok(())
 }
 
-/// Gives a volume the files with this id on the engine. No document leads to its former ones.
-pub(in crate::files) async fn lead_to(
+/// Returns the part of these names that [`empty`] has carried out.
+pub(crate) fn emptied(context: &Context, space: Id<Space>, names: &OldNames) -> OldNames {
+    let mut done = names.clone();
+    done.retain(|name, old| {
+        context.replica.get(Volume::id_of(space, old)).is_some_and(|one| one.successor == *name)
+    });
+    done
+}
+
+/// Creates an emptied volume on the engine, while its space runs.
+pub(crate) async fn create(
     context: &Context,
-    space: &Space,
-    id: Id<Volume>,
-    engine: Uuid,
-) -> Result<(), EditError> {
-    commit(context, space, id, engine, Batch::new(Author::Server(context.me))).await
+    space: &Doc<Space>,
+    volume: &Doc<Volume>,
+    driver: &dyn Driver,
+) -> Result<(), Failure> {
+    let new = spec(volume, engine_id(volume.id(), volume, Some(space)));
+    driver.ensure_volume(&new).await?;
+    let volumes = BTreeMap::from([(volume.name.clone(), volume.service_path.clone())]);
+    let template = Template { platform: volume.platform.clone(), volumes, ..Template::default() };
+    Ok(declare(context, space, &template, &new).await?)
 }
 
 /// Fulfils the requests to reattach dropped volumes, before a start mounts the volumes that are `used`. A request that
@@ -93,11 +111,7 @@ pub(crate) async fn reattach(
         batch.edit(source.id(), move |edit| {
             edit.set(Volume::replaces, String::new());
             if is_due {
-                // No volume on the engine has this id. The name can be declared again, and then starts empty.
-                let engine = Uuid::new_v4();
-                edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
-                edit.set(Volume::dropped, true);
-                edit.set(Volume::exchanged, true);
+                vacate(edit, volumes_reset_at);
             }
             Ok(())
         });
@@ -107,7 +121,17 @@ pub(crate) async fn reattach(
         };
         let engine = engine_id(source.id(), &source, Some(space));
         let replaced = engine_id(target.id(), &target, Some(space));
-        let aside = exchange(context, space, &target, replaced, engine, OLD, batch).await?;
+        let aside = has_files(context, space, &target)
+            .then(|| free_name(context, space.id(), &target.name, &OldNames::new()));
+        if let Some(aside) = &aside {
+            set_aside(context, space, &target, aside, &mut batch).await?;
+        }
+        batch.edit(target.id(), move |edit| {
+            edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
+            Ok(())
+        });
+        context.replica.commit(batch).await?;
+        hold(context, target.id(), engine).await?;
         release(context, source.id()).await?;
         if let Some(aside) = aside.filter(|_| !target.keep)
             && is_empty(driver, replaced).await
@@ -119,7 +143,7 @@ pub(crate) async fn reattach(
 }
 
 /// Returns whether the engine is sure that a volume has nothing.
-pub(in crate::files) async fn is_empty(driver: &dyn Driver, engine: Uuid) -> bool {
+async fn is_empty(driver: &dyn Driver, engine: Uuid) -> bool {
     match driver.images() {
         Some(images) => images.is_volume_empty(engine).await.unwrap_or(false),
         None => false,
@@ -146,40 +170,28 @@ pub(super) async fn release(context: &Context, id: Id<Volume>) -> Result<(), Edi
     change(context, id, keep_own).await
 }
 
-/// Commits a batch, in which `target` also gets the files with the id `new` on the engine. Its own ones, at `engine`,
-/// get a new document, whose name this returns.
-async fn exchange(
-    context: &Context,
-    space: &Doc<Space>,
-    target: &Doc<Volume>,
-    engine: Uuid,
-    new: Uuid,
-    word: &str,
-    mut batch: Batch,
-) -> Result<Option<String>, EditError> {
-    let mut aside = None;
-    if has_files(context, space, target) {
-        aside = Some(set_aside(context, space, target, engine, word, &mut batch).await?);
-    }
-    commit(context, space, target.id(), new, batch).await?;
-    Ok(aside)
+/// Drops a volume whose files another one gets. No volume on the engine has its new id, so the name can be declared
+/// again, and then starts empty.
+fn vacate(edit: &mut Edit<'_, Volume>, volumes_reset_at: Placement) {
+    edit.set(Volume::reattach, Some(Reattach { engine: Uuid::new_v4(), volumes_reset_at }));
+    edit.set(Volume::dropped, true);
+    edit.set(Volume::exchanged, true);
 }
 
-/// Adds to a batch a dropped volume with former files of `target`, which are at `engine`. Returns its name.
+/// Adds to a batch a dropped volume with this name, which has the files of `target`.
 async fn set_aside(
     context: &Context,
     space: &Doc<Space>,
     target: &Doc<Volume>,
-    engine: Uuid,
-    word: &str,
+    name: &str,
     batch: &mut Batch,
-) -> Result<String, EditError> {
+) -> Result<(), EditError> {
     let (me, volumes_reset_at) = (context.me, space.volumes_reset_at);
-    let (name, old) = (free_name(context, space.id(), &target.name, word), target.clone());
-    let id = Volume::id_of(space.id(), &name);
+    let (id, engine) =
+        (Volume::id_of(space.id(), name), engine_id(target.id(), target, Some(space)));
     // First, because only a record shows that a dropped volume has files.
     hold(context, id, engine).await?;
-    let aside = name.clone();
+    let (name, old) = (name.to_owned(), target.clone());
     batch.put(id, move |edit| {
         edit.set(Volume::name, name);
         edit.set(Volume::space, old.space);
@@ -197,24 +209,7 @@ async fn set_aside(
         edit.set_sparse(Volume::service_path, old.service_path.clone());
         Ok(())
     });
-    Ok(aside)
-}
-
-/// Commits a batch, in which a volume also gets the files with this id on the engine.
-async fn commit(
-    context: &Context,
-    space: &Space,
-    id: Id<Volume>,
-    engine: Uuid,
-    mut batch: Batch,
-) -> Result<(), EditError> {
-    let reattach = Reattach { engine, volumes_reset_at: space.volumes_reset_at };
-    batch.edit(id, move |edit| {
-        edit.set(Volume::reattach, Some(reattach));
-        Ok(())
-    });
-    context.replica.commit(batch).await?;
-    hold(context, id, engine).await
+    Ok(())
 }
 
 /// Records the id of a volume on the engine. The one before it does not become an archive.
@@ -223,23 +218,28 @@ async fn hold(context: &Context, id: Id<Volume>, engine: Uuid) -> Result<(), Edi
         clear_status(status);
         let name = engine.to_string();
         // The loop of the volumes may have archived an id since the commit.
-        status.archived.retain(|one| *one != name && !status.spare.contains(one));
+        status.archived.retain(|one| *one != name);
         status.engine_id = Some(name);
     };
     change(context, id, held).await
 }
 
-/// Returns a name for the former files of a volume. No volume of the space has had it, or has a higher number.
-pub(crate) fn free_name(context: &Context, space: Id<Space>, name: &str, word: &str) -> String {
-    let is_taken = |name: &str| {
-        let id = Volume::id_of(space, name);
-        context.replica.get(id).is_some() || context.replica.tombstone(id).is_some()
-    };
-    let stem = format!("{name:.MAX_STEM_LEN$}-{word}-");
+/// Returns whether a volume of a space has ever had this name.
+fn is_taken(context: &Context, space: Id<Space>, name: &str) -> bool {
+    let id = Volume::id_of(space, name);
+    context.replica.get(id).is_some() || context.replica.tombstone(id).is_some()
+}
+
+/// Returns a name for the former files of a volume, apart from those already `chosen`. No volume of the space has had
+/// it, or has a higher number.
+fn free_name(context: &Context, space: Id<Space>, name: &str, chosen: &OldNames) -> String {
+    let stem = format!("{name:.MAX_STEM_LEN$}-old-");
     let all = volumes_of(&context.replica, space);
     let highest =
         all.iter().filter_map(|one| one.name.strip_prefix(&stem)?.parse::<u16>().ok()).max();
     let mut names =
         (highest.map_or(1, u32::from)..=u32::MAX).map(|number| format!("{stem}{number}"));
-    names.find(|name| !is_taken(name)).unwrap_or_default()
+    names
+        .find(|name| !is_taken(context, space, name) && chosen.values().all(|one| one != name))
+        .unwrap_or_default()
 }

@@ -12,7 +12,7 @@ use knot_facts::{servers::share_engine, volumes::engine_id};
 use knot_records::SpaceStatus;
 use uuid::Uuid;
 
-use super::{EngineVolumes, names, status};
+use super::{EngineVolumes, names};
 use crate::context::Context;
 
 /// Maximum number of orphaned volumes to report.
@@ -34,10 +34,6 @@ pub(super) fn report(context: &Context, engine_volumes: &EngineVolumes) -> BTree
         orphans.extend(volumes.values().filter(own).map(|one| (one.id, (*platform, &one.name))));
     }
     drop_claimed(context, &mut orphans);
-    for volume in if orphans.is_empty() { Vec::new() } else { context.replica.list::<Volume>() } {
-        let spare = status(context, volume.id()).spare;
-        orphans.retain(|id, _| !spare.contains(&id.to_string()));
-    }
     let named = orphans.values().map(|(platform, name)| (platform.to_string(), (*name).clone()));
     context.engines.set_orphan_volumes(named.take(MAX_REPORTED).collect());
     orphans.into_keys().collect()

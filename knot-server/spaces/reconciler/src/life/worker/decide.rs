@@ -89,7 +89,7 @@ pub(super) enum Action {
     CheckRestart(Request),
     /// End this request for this cause, and leave the space running.
     RefuseRestart(Request, String),
-    /// Restart the service with this name. Without a request, record that its restart was interrupted.
+    /// Restart the service with this name. Without a request, its restart was interrupted.
     RestartService(String, Option<ServiceRestart>),
     /// End the request to rebuild this generation.
     WithdrawRebuild(Generation),

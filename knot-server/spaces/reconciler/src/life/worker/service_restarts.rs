@@ -29,8 +29,8 @@ pub(super) struct ServiceWait {
 }
 
 impl Worker {
-    /// Carries out a request; without one, ends an interrupted restart. A stop of the space cancels a request, but
-    /// waits while an emptying has paused the space.
+    /// Carries out a request; without one, ends an interrupted restart, or completes it if it empties volumes. A stop of
+    /// the space cancels a request.
     pub(super) async fn restart_service(
         &mut self,
         space: &Doc<Space>,
@@ -47,19 +47,18 @@ impl Worker {
         self.service_waits.clear();
         self.check_services_soon();
         let restarter = Restarter { context: &context, driver, instance };
-        let Some(request) = request else { return restarter.give_up(name).boxed().await };
-        let (worker, cancellation) = (&*self, tokio::sync::Mutex::new(()));
+        let recorded = status.workspace.as_ref().and_then(|one| one.service_states.get(name));
+        if request.is_none() && recorded.is_none_or(|one| one.to_empty.is_empty()) {
+            return restarter.give_up(name).boxed().await;
+        }
+        let worker = &*self;
         let restart = async {
             let prepare =
                 |revision: Revision| worker.prepare_services(space, status.generation, revision);
-            let outcome =
-                restarter.restart(space, status, name, request, &cancellation, prepare).await?;
+            let outcome = restarter.restart(space, status, name, request, prepare).await?;
             worker.record_with_current_services(Some(running), outcome).await
         };
-        let stopped = async {
-            worker.wait_while(|| worker.should_run(space)).await;
-            drop(cancellation.lock().await);
-        };
+        let stopped = worker.wait_while(|| worker.should_run(space));
         tokio::select! {
             result = restart.boxed() => result,
             () = stopped => Ok(()),

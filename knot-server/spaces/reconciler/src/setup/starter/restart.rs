@@ -1,22 +1,23 @@
 //! Restarts a service of a running space, with the steps of its first start.
 //!
 //! The worker stops and starts the containers itself. A task then waits for each health check, and leaves the record to the worker.
+//!
+//! No engine changes the mounts of a running container. So to empty a volume that the space's own container has, the
+//! home records the request and restarts the whole space, whose next start empties the volume.
 
 mod containers;
-mod volumes;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{mem::take, sync::Arc};
 
 use knot_core::{
     agent::workspace::{MAX_PROBLEM_LEN, line},
-    id::Id,
+    id::{Author, Id},
     model::{ServiceRestart, Space, Volume},
     replica::{Doc, EditError},
 };
-use knot_engine::{Driver, Instance, InstanceSpec, Mount, Progress, Services};
+use knot_engine::{Driver, Instance, InstanceSpec, Progress, Services};
 use knot_facts::{failure::Failure, resolved_template::ResolvedTemplate, volumes::engine_id};
 use knot_records::{ServicePhase, SpaceStatus, WorkspaceStatus};
-use tokio::sync::Mutex;
 
 use self::containers::describe_loss;
 use super::{
@@ -25,7 +26,7 @@ use super::{
 };
 use crate::{
     context::{Context, given_secrets},
-    files,
+    files::volumes::aside::{self, OldNames},
     record::{self, Event},
     setup::{
         Revision, Setup,
@@ -35,9 +36,6 @@ use crate::{
         service_reports::{STEP, record_failure, reporter_of},
     },
 };
-
-/// The advice after an interrupted emptying. The next start mounts the complete substitute.
-const RESTART_SPACE: &str = "restart the space";
 
 /// The services of a running instance.
 #[derive(Clone, Copy)]
@@ -75,14 +73,13 @@ impl<'a> Restarter<'a> {
     /// pass a check is [`ServicePhase::Starting`].
     ///
     /// `prepare` fills in a revision of the template as a start would do now, and adds the instance that it describes.
-    /// The caller must lock `cancellation` before it cancels the restart.
+    /// Without a `request`, this continues one to empty volumes, which the end of the server's process has cut short.
     pub(crate) async fn restart<F>(
         self,
         space: &Doc<Space>,
         status: &SpaceStatus,
         name: &str,
-        request: ServiceRestart,
-        cancellation: &Mutex<()>,
+        request: Option<ServiceRestart>,
         prepare: impl FnOnce(Revision) -> F,
     ) -> Result<Box<WorkspaceStatus>, EditError>
     where
@@ -93,43 +90,44 @@ impl<'a> Restarter<'a> {
         let refuse = |why: String| {
             reporter.update_service(name, |own| own.refusal = Some(line(&why, MAX_PROBLEM_LEN)));
         };
+        let mut to_empty = OldNames::new();
         reporter.update_service(name, |own| {
-            (own.restarts, own.refusal, own.loss) = (own.restarts.saturating_add(1), None, None);
-            own.emptied.clear();
+            if request.is_some() {
+                own.restarts = own.restarts.saturating_add(1);
+                (own.refusal, own.loss) = (None, None);
+                own.emptied.clear();
+            } else {
+                // So a refusal ends the request.
+                (to_empty, own.phase) = (take(&mut own.to_empty), ServicePhase::Settled);
+            }
         });
         let Some((engine, mut startup, reached)) = self.load() else {
+            if request.is_none() {
+                // The service may have stopped, and only a start of the space can bring it back.
+                return self.restart_space(&reporter, name, to_empty).await;
+            }
             refuse("the home no longer knows how it has started it; restart the space".to_owned());
             return Ok(outcome());
         };
-        let (mut emptied, mut used) = (Vec::<Mount>::new(), Vec::<String>::new());
-        for (spec, _) in &startup.services {
-            if spec.name == name && request.empties_volumes {
-                emptied.extend(startup.volumes_of(spec).cloned());
-            }
+        if request.is_some_and(|one| one.empties_volumes) {
+            to_empty = aside::old_names(context, space.id(), &startup.volume_names(name));
         }
-        let interrupted = self.interrupted(&startup);
-        let to_empty =
-            self.names_for_old_files(emptied.iter().filter(|one| !interrupted.contains(one)));
-        if startup.has_any(&startup.group_of(name, &emptied), &interrupted) {
-            emptied.extend(interrupted);
-        }
-        let group = startup.group_of(name, &emptied);
+        let emptied = Vec::from_iter(to_empty.keys().cloned());
+        let (group, mut used) = (startup.group_of(name, &emptied), Vec::<String>::new());
         for (spec, _) in &startup.services {
             if group.contains(&spec.name) {
                 used.extend(spec.container.mounts.iter().map(|mount| mount.volume.name.clone()));
             }
         }
-        if let Some(why) = self.obstacle(status, request, &used, &emptied) {
+        if let Some(why) = self.obstacle(status, request, &used) {
             refuse(why);
             return Ok(outcome());
         }
+        if startup.mounts_any(&emptied) {
+            return self.restart_space(&reporter, name, to_empty).await;
+        }
         let masked =
             |why: &str| given_secrets::mask(context, space.id(), status.generation).text(why);
-        let names = Vec::from_iter(emptied.iter().map(|mount| &mount.volume.name));
-        if let Err(Failure(why)) = self.check_writers(engine, &startup, &names).await {
-            refuse(format!("nothing was emptied: {}", masked(&why)));
-            return Ok(outcome());
-        }
         let prepared = prepare(startup.inputs.revision.clone()).await;
         let renewed = prepared.and_then(|(template, plain)| {
             let setup = Setup::new(context, space, &template, self.driver, plain);
@@ -145,50 +143,37 @@ impl<'a> Restarter<'a> {
                 own.to_empty.clear();
             });
         }
-        reporter.update_service(name, |own| own.to_empty = to_empty);
+        reporter.update_service(name, |own| own.to_empty.clone_from(&to_empty));
         reporter.update(|all| all.home_problems.retain(|one| !group.contains(&one.subject)));
         record::write(context, space.id(), Event::SetUp(reporter.status())).await?;
 
         let (progress, grace) = (reporter.progress(STEP), context.options.stop_grace);
         progress.line(format!("restarting {}", group.join(", ")));
-        let fail_all = |why: String, advice: Option<String>| {
+        let fail_all = |why: String| {
             for one in &group {
-                record_failure(&reporter, one, &why, advice.clone());
+                record_failure(&reporter, one, &why, None);
                 reporter.update_service(one, |own| own.phase = ServicePhase::Settled);
             }
             outcome()
         };
         if let Err(error) = engine.stop_named_services(self.instance, &group, grace).await {
-            return Ok(fail_all(format!("could not be stopped: {error}"), None));
+            return Ok(fail_all(format!("could not be stopped: {error}")));
         }
-        let exchanges = files::exchanges(context, space.id());
-        let result = self.empty(engine, &startup, &emptied, (&reporter, name), cancellation).await;
-        if let Err(Failure(why)) = result {
-            if startup.has_any(&group, &self.interrupted(&startup)) {
-                let why = format!("a volume is only partly emptied: {why}");
-                refuse(format!("{why}; {RESTART_SPACE}"));
-                let advice = Some(RESTART_SPACE.to_owned());
-                return Ok(fail_all(format!("was not started: {why}"), advice));
+        if !to_empty.is_empty() {
+            if let Err(error) = aside::empty(context, space, &to_empty).await {
+                refuse(format!("emptying its volumes failed: {error}"));
             }
-            refuse(format!("emptying its volumes failed: {}", masked(&why)));
+            let done = aside::emptied(context, space.id(), &to_empty);
+            reporter.update_service(name, |own| own.emptied = done);
+            // At once, because a stop may follow.
+            reporter.publish().await;
+            reporter.update_service(name, |own| own.to_empty.clear());
         }
-        let has_emptied = !emptied.is_empty() && files::exchanges(context, space.id()) != exchanges;
-        // The documents know each exchange of files, also one that a crash has interrupted.
-        for mount in startup.services.iter_mut().flat_map(|(spec, _)| &mut spec.container.mounts) {
-            if let Some(volume) = context.replica.get(Volume::id_of(space.id(), &mount.volume.name))
-            {
-                mount.volume.id = engine_id(volume.id(), &volume, Some(&**space));
-            }
+        if let Err(Failure(why)) = self.provide_volumes(space, &mut startup, &group).await {
+            return Ok(fail_all(format!("did not get its volumes: {why}")));
         }
         let mut starter = self.starter(engine, &reporter, &progress, &startup, reached);
         let before = starter.containers(&group).await;
-        // An entrypoint may have noted outside the volumes that it has filled them.
-        if has_emptied && let Err(error) = engine.remove_named_services(self.instance, &group).await
-        {
-            refuse(format!(
-                "its volumes are empty, but its container is not new: {error}; empty them again"
-            ));
-        }
         let announced = starter.start_again(&group).await;
         if let Some(loss) = describe_loss(&before, &starter.containers(&group).await) {
             progress.line(&loss);
@@ -201,31 +186,66 @@ impl<'a> Restarter<'a> {
         Ok(outcome())
     }
 
+    /// Records that the next start must empty volumes of a service, and then requests that start. The home checks it as
+    /// any other restart. After a crash in between, the record leads here again.
+    async fn restart_space(
+        self,
+        reporter: &Reporter<'_>,
+        name: &str,
+        to_empty: OldNames,
+    ) -> Result<Box<WorkspaceStatus>, EditError> {
+        let (context, labels) = (self.context, &self.instance.labels);
+        let (space, generation) = (Id::<Space>::from_uuid(labels.space), labels.generation);
+        reporter.update_service(name, |own| {
+            (own.phase, own.to_empty) = (ServicePhase::Restarting, to_empty);
+        });
+        record::write(context, space, Event::SetUp(reporter.status())).await?;
+        let edit = context.replica.edit(space, Author::Server(context.me), move |edit| {
+            edit.set(Space::restart, generation.max(edit.restart));
+            Ok(())
+        });
+        edit.await?;
+        Ok(reporter.status().unwrap_or_default())
+    }
+
+    /// Gives the services of a `group` the volumes that the documents lead to, and creates those that were emptied, also
+    /// by an earlier request. With another volume, a service gets a new container.
+    async fn provide_volumes(
+        self,
+        space: &Doc<Space>,
+        startup: &mut Startup,
+        group: &[String],
+    ) -> Result<(), Failure> {
+        for (spec, _) in &mut startup.services {
+            if !group.contains(&spec.name) {
+                continue;
+            }
+            for mount in &mut spec.container.mounts {
+                let id = Volume::id_of(space.id(), &mount.volume.name);
+                let Some(volume) = self.context.replica.get(id) else { continue };
+                if volume.dropped && volume.exchanged {
+                    aside::create(self.context, space, &volume, &**self.driver).await?;
+                }
+                mount.volume.id = engine_id(id, &volume, Some(&**space));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns why a request must not stop anything. Its services need the volumes that are `used`.
     fn obstacle(
         self,
         status: &SpaceStatus,
-        request: ServiceRestart,
+        request: Option<ServiceRestart>,
         used: &[String],
-        emptied: &[Mount],
     ) -> Option<String> {
-        let only_theirs = &status.workspace.as_ref()?.service_volumes;
-        let mut names = emptied.iter().map(|mount| &mount.volume.name);
-        if request.has_expired(self.context.replica.now()) {
+        if request.is_some_and(|one| one.has_expired(self.context.replica.now())) {
             let why = "the request has reached the home too late; repeat it, and if that fails too, ask an admin to \
                        check the servers' clocks";
-            Some(why.to_owned())
-        } else if let Some(volume) = used.iter().find(|one| status.files.missing.contains(*one)) {
-            Some(format!(
-                "the volume {volume} has disappeared; restart the space, which restores it"
-            ))
-        } else {
-            let shared = names.find(|one| !only_theirs.contains(*one))?;
-            Some(format!(
-                "the space's own container also uses the volume {shared}, so nothing was emptied; delete its \
-                 files in a terminal"
-            ))
+            return Some(why.to_owned());
         }
+        let volume = used.iter().find(|one| status.files.missing.contains(*one))?;
+        Some(format!("the volume {volume} has disappeared; restart the space, which restores it"))
     }
 
     /// Waits for a restarted service as a start of the space does. Returns a record with the outcome for that service.
@@ -247,26 +267,15 @@ impl<'a> Restarter<'a> {
         *reporter.status().unwrap_or_default()
     }
 
-    /// Records a restart that the end of the server's process has cut short. Only a deletion of files continues unasked.
+    /// Records a restart that the end of the server's process has cut short.
     pub(crate) async fn give_up(self, name: &str) -> Result<(), EditError> {
-        let resumed = self.resume_emptying(name).await;
         let reporter = self.reporter();
-        let outcome = self.settle_emptying(&reporter, name);
-        let again = format!(
+        let advice = format!(
             "start it with `knot space restart {} --service {name}`",
             reporter.space_name()
         );
-        let (why, advice) = match resumed {
-            Ok(()) => (outcome, again),
-            Err(Failure(why)) => (format!("{outcome}; {why}"), RESTART_SPACE.to_owned()),
-        };
         reporter.update_service(name, |own| own.phase = ServicePhase::Settled);
-        record_failure(
-            &reporter,
-            name,
-            &format!("was interrupted in its restart{why}"),
-            Some(advice),
-        );
+        record_failure(&reporter, name, "was interrupted in its restart", Some(advice));
         let space = Id::from_uuid(self.instance.labels.space);
         record::write(self.context, space, Event::SetUp(reporter.status())).await
     }
@@ -299,8 +308,7 @@ impl Startup {
 
     /// Returns a service, those that have the volumes to empty, and those that would lose their network with any of
     /// them. They are in the order of their starts.
-    fn group_of(&self, service: &str, emptied: &[Mount]) -> Vec<String> {
-        let emptied = BTreeSet::from_iter(emptied.iter().map(|mount| &mount.volume.name));
+    fn group_of(&self, service: &str, emptied: &[String]) -> Vec<String> {
         let mut group = Vec::new();
         for (spec, _) in &self.services {
             let place = self.addresses.places.get(&spec.name);
@@ -317,7 +325,7 @@ impl Startup {
 
 #[cfg(test)]
 mod tests {
-    use knot_engine::{Service, ServiceSpec, VolumeSpec};
+    use knot_engine::{Mount, Service, ServiceSpec, VolumeSpec};
 
     use super::*;
 
@@ -350,18 +358,19 @@ mod tests {
         assert_eq!(startup.group_of("db", &[]), ["db"]);
         assert_eq!(startup.group_of("tunnel", &[]), ["tunnel"]);
         assert_eq!(startup.group_of("dump", &[]), ["dump", "tunnel"]);
-        let emptied = Vec::from_iter(startup.volumes_of(&startup.services[0].0).cloned());
-        assert_eq!(emptied, [mount("rows")]);
+        let emptied = startup.volume_names("db");
+        assert_eq!(emptied, ["rows"]);
         assert_eq!(startup.group_of("db", &emptied), ["db", "dump", "tunnel"]);
     }
 
     #[test]
-    fn an_interrupted_emptying_concerns_only_the_groups_that_have_its_volume() {
-        let startup = startup();
-        for (name, expected) in [("db", false), ("dump", true), ("tunnel", true), ("web", false)] {
-            let group = startup.group_of(name, &[]);
-            assert_eq!(startup.has_any(&group, &[mount("keys")]), expected, "{name}");
+    fn only_a_volume_to_empty_makes_the_space_restart() {
+        let mut startup = startup();
+        for name in ["checkout", "bound", "keys"] {
+            startup.mounted.insert(name.to_owned(), Default::default());
         }
+        assert!(!startup.mounts_any(&startup.volume_names("db")));
+        assert!(startup.mounts_any(&startup.volume_names("tunnel")));
     }
 
     #[test]

@@ -78,8 +78,11 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
         let is_free = matches!(step, Step::Idle | Step::IdleFor(_))
             && self.expects_agent()
             && self.running_instance().is_some();
-        let stays =
-            |one: &&Space| one.desired == DesiredState::Running && one.moving_to().is_none();
+        let stays = |one: &&Space| {
+            one.desired == DesiredState::Running
+                && one.moving_to().is_none()
+                && Request::of(one, self.status.generation).is_none()
+        };
         let space = self.own_space().filter(|one| is_free && stays(one))?;
         self.status.workspace.as_ref()?.service_states.iter().find_map(|(name, service)| {
             let request = space.service_restarts.get(name).copied();

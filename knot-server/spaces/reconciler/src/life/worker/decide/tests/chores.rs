@@ -140,6 +140,14 @@ fn a_request_restarts_a_service_once_and_delays_no_stop() {
 }
 
 #[test]
+fn a_service_waits_for_the_restart_of_its_space() {
+    let restarting = with_db(|one| one.phase = ServicePhase::Restarting);
+    let mut seen = Seen { verdict: Some(Verdict::Pending), ..restarting };
+    seen.space.as_mut().unwrap().restart = GENERATION;
+    assert_eq!(decide(&seen).action, Action::Plan(Step::Idle));
+}
+
+#[test]
 fn a_service_finishes_once_and_has_no_news_while_it_restarts() {
     let chores = |phase, status| {
         let mut one = db();
