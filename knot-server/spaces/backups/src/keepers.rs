@@ -21,7 +21,7 @@ pub use self::{
     client::{Stream, Transport},
     error::{Error, Fault},
     keeper::Keeper,
-    names::{keeper_of, repository_name},
+    names::{Place, keeper_of, repository_name},
     records::{announce_start, is_gone, is_handed_over, publish_status, status},
     room::Limits,
     settings::{Mode, are_on, mode, passwords, replace_compromised_key, set_enabled},

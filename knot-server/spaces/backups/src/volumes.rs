@@ -16,7 +16,6 @@ mod feed;
 pub mod gaps;
 mod gate;
 mod inherited;
-pub mod last_hour;
 mod layers;
 pub mod lineage;
 pub mod loose;
@@ -31,7 +30,6 @@ mod read;
 mod records;
 mod repository;
 pub mod retention;
-pub mod short_history;
 mod sizes;
 mod soundness;
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! The `scheduler` gives each job its `turn`, and adds checks for changed files at each space's `pace`.
 //!
 //! Without a store, backups go to a keeper. `healing` records the `choice` of one, the `audit` finds what it has
-//! lost, and `trimming` limits its `history`. Spaces share its `room`.
+//! lost, and `trimming` limits its history. Spaces share its `room`.
 //!
 //! The files of a deleted space go only after `read_back` has read their last backup.
 
@@ -17,7 +17,6 @@ mod commands;
 mod earlier;
 mod edits;
 mod healing;
-mod history;
 mod job;
 mod left_behind;
 mod listing;

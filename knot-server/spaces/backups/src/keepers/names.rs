@@ -1,6 +1,6 @@
 //! The names of repositories on keepers and of their objects, and the rights that follow from them.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use knot_core::{
     clock::Timestamp,
@@ -8,6 +8,7 @@ use knot_core::{
     model::{RestoreNumber, Server, SnapshotRef},
     replica::Replica,
 };
+use knot_records::Snapshot;
 use uuid::fmt::Hyphenated;
 
 /// Maximum length of the name of a password.
@@ -133,6 +134,32 @@ pub fn repository_name(
 /// Returns the server that keeps a snapshot; `None` for a snapshot in the backup store.
 pub fn keeper_of(snapshot: &SnapshotRef) -> Option<ServerId> {
     Name::parse(&snapshot.repository).map(|name| name.keeper)
+}
+
+/// Where a snapshot lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Place {
+    /// In the backup store.
+    Store,
+    /// On this keeper.
+    Keeper(ServerId),
+}
+
+impl Place {
+    /// Reads the place from the name of the snapshot's repository.
+    pub fn of(snapshot: &SnapshotRef) -> Self {
+        keeper_of(snapshot).map_or(Self::Store, Self::Keeper)
+    }
+
+    /// Returns the places of some snapshots.
+    pub fn all_in(snapshots: &[Snapshot]) -> BTreeSet<Self> {
+        snapshots.iter().map(|one| Self::of(&one.reference)).collect()
+    }
+
+    /// Returns the snapshots that lie here.
+    pub fn filter(self, snapshots: &[Snapshot]) -> Vec<Snapshot> {
+        snapshots.iter().filter(|one| Self::of(&one.reference) == self).cloned().collect()
+    }
 }
 
 /// Returns when a server was removed from the cluster.

@@ -12,7 +12,6 @@ use super::{
     gaps::{self, Extent},
     lineage, newer_work,
     records::{last_document, recorded, records},
-    retention::share_hour,
 };
 use crate::keepers;
 
@@ -111,6 +110,12 @@ pub fn lasting(replica: &Replica, space: Id<Space>) -> Option<Snapshot> {
         !one.damaged && one.files > 0 && one.reference.repository == latest.reference.repository
     });
     Some(first.filter(|_| !latest.damaged).cloned().unwrap_or(latest))
+}
+
+/// Returns whether two backups of changes compete for the place of one hour, which the earlier keeps.
+fn share_hour(a: &Snapshot, b: &Snapshot) -> bool {
+    let place = |one: &Snapshot| (one.reason, one.time.0 / 3_600_000, one.is_complete());
+    a.reason == BackupReason::Changed && place(a) == place(b)
 }
 
 /// Returns the snapshots that can stand in for a backup of changes, newest first: the earlier

@@ -9,20 +9,18 @@ use std::{
 
 use knot_core::{
     id::{Id, ServerId},
-    model::{SnapshotRef, Source, Space},
+    model::{SnapshotRef, Space},
     replica::Replica,
 };
-use knot_records::{BackupReason, Snapshot, SpaceBackups};
+use knot_records::{Snapshot, SpaceBackups};
 
-use super::{Repositories, catalogue, gaps, lineage, loose, retention, short_history};
-use crate::keepers::{self, Error, Mode, Name, Operation, Urgency, keeper_of, removal_of};
+use super::{Repositories, catalogue, retention::Retention};
+use crate::keepers::{self, Error, Name, Operation, Place, Urgency, removal_of};
 
-/// How long all snapshots of a removed server stay. After that, those stay that a member would keep too.
-const KEEP_ALL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// How long the snapshots of a deleted space stay, and those that no record names.
+/// How long the snapshots stay that no record names.
 const KEEP_UNUSED: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// The snapshots on one keeper that records name, by their writer and space, newest first.
+/// The snapshots on one keeper that records name, by their writer and space, in the order of writing.
 type Recorded = BTreeMap<(ServerId, Id<Space>), Vec<Snapshot>>;
 
 impl Repositories {
@@ -39,7 +37,7 @@ impl Repositories {
         let recorded = recorded_at(replica, keeper.id());
         // First, so that no snapshot is deleted in favour of a lost one.
         self.publish_losses(&recorded).await?;
-        let (is_wanted, mut result) = (judge(replica, &recorded), Ok(()));
+        let (is_wanted, mut result) = (judge(replica, keeper.id(), &recorded), Ok(()));
         for name in names {
             result = result.and(self.thin_out(&name, &is_wanted).await);
         }
@@ -98,8 +96,7 @@ fn recorded_at(replica: &Replica, keeper: ServerId) -> Recorded {
         let records = replica.all_records::<SpaceBackups>(SpaceBackups::subject(space)).into_iter();
         let written = records.map(|(writer, record)| (writer, record.snapshots));
         for (writer, snapshots) in written.chain(keepers::left_by_removed(replica, space)) {
-            let all = snapshots.into_iter().rev();
-            for snapshot in all.filter(|one| keeper_of(&one.reference) == Some(keeper)) {
+            for snapshot in Place::Keeper(keeper).filter(&snapshots) {
                 recorded.entry((writer, space)).or_default().push(snapshot);
             }
         }
@@ -108,95 +105,16 @@ fn recorded_at(replica: &Replica, keeper: ServerId) -> Recorded {
 }
 
 /// Returns whether each recorded snapshot stays. A member applies retention to its snapshots itself.
-fn judge(replica: &Replica, recorded: &Recorded) -> BTreeMap<SnapshotRef, bool> {
-    let (sources, mut is_wanted) = (sources(replica), BTreeMap::new());
+fn judge(replica: &Replica, keeper: ServerId, recorded: &Recorded) -> BTreeMap<SnapshotRef, bool> {
+    let mut is_wanted = BTreeMap::new();
     for ((writer, space), snapshots) in recorded {
-        let removal = removal_of(replica, *writer).filter(|at| replica.has_passed(*at, KEEP_ALL));
-        let wanted = removal.map(|_| wanted(replica, *space, snapshots, sources.clone()));
-        for Snapshot { reference, .. } in snapshots {
-            is_wanted.insert(
-                reference.clone(),
-                wanted.as_ref().is_none_or(|all| all.contains(reference)),
-            );
+        is_wanted.extend(snapshots.iter().map(|one| (one.reference.clone(), true)));
+        if removal_of(replica, *writer).is_some() {
+            let record = SpaceBackups { snapshots: snapshots.clone(), ..SpaceBackups::default() };
+            let retention = Retention::read(replica, *space);
+            let verdict = retention.judge(*writer, &record, Place::Keeper(keeper), false);
+            is_wanted.extend(verdict.due.into_iter().map(|one| (one, false)));
         }
     }
     is_wanted
-}
-
-/// With keepers off, a space needs its copies only until a member has its files.
-fn wants_copies(replica: &Replica, space: &Space) -> bool {
-    keepers::mode(replica) != Mode::Off
-        || space.pending_fill().is_some()
-        || removal_of(replica, space.placement.server).is_some()
-}
-
-/// Returns the snapshots from which spaces get their files, until those have a complete backup.
-fn sources(replica: &Replica) -> BTreeSet<SnapshotRef> {
-    let spaces = replica.list::<Space>().into_iter().chain(replica.all_deleted());
-    let sources = spaces.filter(|space| wants_copies(replica, space)).filter_map(|space| {
-        let Source::Snapshot(source) = &space.fill.source else { return None };
-        let replaces = |one: &Snapshot| one.is_intact() && one.files_of >= space.fill.placement;
-        (!catalogue::of_id(replica, space.id()).iter().any(replaces)).then(|| source.clone())
-    });
-    sources.collect()
-}
-
-/// Adds the `inherited` snapshots that a space still needs to `wanted`.
-fn wanted(
-    replica: &Replica,
-    space: Id<Space>,
-    inherited: &[Snapshot],
-    mut wanted: BTreeSet<SnapshotRef>,
-) -> BTreeSet<SnapshotRef> {
-    let last = lineage::last_id(replica, space);
-    let all = catalogue::of_space(replica, last);
-    let has_ended = replica.deleted(last).is_none()
-        && replica
-            .tombstone(last)
-            .is_some_and(|one| replica.has_passed(one.deleted_at, KEEP_UNUSED));
-    if !has_ended && replica.get(last).is_none_or(|space| wants_copies(replica, &space)) {
-        let (own, others): (Vec<_>, Vec<_>) =
-            all.iter().cloned().partition(|one| inherited.contains(one));
-        wanted.extend(others.into_iter().map(|one| one.reference));
-        let states = Vec::from_iter(all.iter().filter(|one| one.reason != BackupReason::Archived));
-        wanted.extend(short_history::kept(&states).into_iter().map(|one| one.reference.clone()));
-        wanted.extend(irreplaceable(&own, catalogue::latest(replica, last).as_ref()));
-    }
-    if keepers::mode(replica) != Mode::Off {
-        wanted.extend(loose::kept(replica, &all));
-    }
-    let needed = retention::needed(&all, |one| wanted.contains(one));
-    wanted.extend(needed);
-    wanted
-}
-
-/// Returns the latest snapshot of a space, and those of a removed server whose files it may lack.
-fn irreplaceable(inherited: &[Snapshot], latest: Option<&Snapshot>) -> BTreeSet<SnapshotRef> {
-    let archived = inherited.iter().filter(|one| one.reason == BackupReason::Archived);
-    let last = gaps::best(inherited)
-        .filter(|last| latest.is_none_or(|now| now.bytes() <= last.bytes() / 2));
-    archived.chain(last).chain(latest).map(|one| one.reference.clone()).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_files_of_a_removed_server_stay_until_a_comparable_backup_exists() {
-        let snapshot = |id: &str, bytes: u64| Snapshot {
-            reference: SnapshotRef { id: id.to_owned(), ..SnapshotRef::default() },
-            roots: [("home".to_owned(), bytes)].into(),
-            files: 1,
-            ..Snapshot::default()
-        };
-        let archived = Snapshot { reason: BackupReason::Archived, ..snapshot("archived", 1) };
-        let inherited = [snapshot("last", 100), snapshot("earlier", 100), archived];
-        let staying = |latest: &Snapshot| {
-            Vec::from_iter(irreplaceable(&inherited, Some(latest)).into_iter().map(|one| one.id))
-        };
-        assert_eq!(staying(&inherited[0]), ["archived", "last"]);
-        assert_eq!(staying(&snapshot("new", 90)), ["archived", "new"]);
-        assert_eq!(staying(&snapshot("new", 1)), ["archived", "last", "new"]);
-    }
 }

@@ -9,7 +9,7 @@ use std::{
 
 use knot_backups::{
     keepers::{self, Mode, keeper_of},
-    volumes::{Stock, catalogue},
+    volumes::{Stock, catalogue, retention::is_awaited},
 };
 use knot_core::{
     id::{Id, ServerId},
@@ -22,7 +22,6 @@ use tokio::time::Instant;
 use super::{
     pruning::Garbage,
     record::{self, Event},
-    trimming::awaited,
 };
 use crate::context::Context;
 
@@ -81,7 +80,7 @@ impl Audit {
                 listed.iter().filter(|id| are_all_readable && !recorded.contains_key(*id));
             let strays = unnamed.map(address).collect();
             for stray in self.expired(&repository, strays, Instant::now()) {
-                if awaited(&context.replica).contains(&stray) {
+                if is_awaited(&context.replica, &stray) {
                     continue;
                 }
                 if context.backups.forget(&stray).await.is_err() {

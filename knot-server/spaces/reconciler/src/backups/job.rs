@@ -104,7 +104,7 @@ pub(super) async fn run(
         commands::after(context, facts).await?;
     }
     if !facts.uses_keepers {
-        retention::apply(context, facts.id, &retention::named(&context.replica)).await?;
+        retention::apply(context, facts.id).await?;
     }
     Ok(outcome)
 }

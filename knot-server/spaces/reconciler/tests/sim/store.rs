@@ -2,8 +2,8 @@
 
 use std::{fs, path::PathBuf};
 
-use knot_backups::volumes::{catalogue, retention::Rule};
-use knot_core::model::{Parameter, Template};
+use knot_backups::volumes::catalogue;
+use knot_core::model::{BACKUP_RULES, Parameter, Template};
 use knot_facts::backups::{Coverage, NotCovered};
 use knot_records::BackupReason;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -56,9 +56,8 @@ fn empty_backups() {
         start_on_request(world).await;
         world
             .edit_template(|edit| {
-                for rule in Rule::ALL {
-                    let count = u64::from(matches!(rule, Rule::Last));
-                    edit.put(Template::backup_keep, &rule.name().to_owned(), count);
+                for rule in BACKUP_RULES {
+                    edit.put(Template::backup_keep, &rule.to_owned(), u64::from(rule == "last"));
                 }
             })
             .await;

@@ -1,21 +1,21 @@
 //! Measures what each space takes on a keeper, in the repositories of all homes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use knot_backups::{keepers::keeper_of, volumes::catalogue};
+use knot_backups::{
+    keepers::Place,
+    volumes::{catalogue, retention::Retention},
+};
 use knot_core::{
     id::{Id, ServerId},
-    model::{SnapshotRef, Space},
+    model::Space,
     replica::Replica,
 };
 use knot_facts::backups::members::document;
 use knot_records::SpaceBackups;
 
 use super::shares::Usage;
-use crate::{
-    backups::trimming::{awaited, dispensable},
-    context::Context,
-};
+use crate::context::Context;
 
 /// The ids of the snapshots of one space in one repository.
 #[derive(Default)]
@@ -51,17 +51,15 @@ fn recorded(
     keeper: ServerId,
 ) -> BTreeMap<String, BTreeMap<Id<Space>, Snapshots>> {
     let mut all = BTreeMap::<String, BTreeMap<Id<Space>, Snapshots>>::new();
-    let awaited = awaited(replica);
+    let place = Place::Keeper(keeper);
     for space in catalogue::spaces(replica) {
         for (writer, record) in replica.all_records::<SpaceBackups>(SpaceBackups::subject(space)) {
-            let references = record.snapshots.iter().map(|one| &one.reference);
-            let here: BTreeSet<&SnapshotRef> =
-                references.filter(|one| keeper_of(one) == Some(keeper)).collect();
+            let here = place.filter(&record.snapshots);
             if here.is_empty() || replica.get(document(writer)).is_none() {
                 continue;
             }
-            let history = dispensable(replica, space, &record, keeper, &awaited);
-            for one in here {
+            let history = Retention::read(replica, space).judge(writer, &record, place, true).due;
+            for one in here.iter().map(|one| &one.reference) {
                 let ids = all.entry(one.repository.clone()).or_default().entry(space).or_default();
                 let group = if history.contains(one) { &mut ids.history } else { &mut ids.files };
                 group.push(one.id.clone());
