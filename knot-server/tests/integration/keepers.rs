@@ -8,6 +8,7 @@ mod images;
 mod installed;
 mod lost_home;
 mod options;
+mod parts;
 mod places;
 mod returning;
 mod tour;

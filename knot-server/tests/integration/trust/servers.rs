@@ -161,12 +161,14 @@ impl Servers {
             let inside = self.enter(server, who, caller, id).unwrap_or_default();
             sights.extend(inside.into_iter().map(|marker| (Way::Command, marker)));
             for backup in &backups {
-                if let Ok((_, found)) =
+                if let Ok(found) =
                     find_readable(&server.app, caller, &id.to_string(), backup, b"volumes/data")
                         .await
                 {
                     sights.extend(
-                        self.home.backups[&found.id].iter().map(|marker| (Way::Backup, *marker)),
+                        self.home.backups[&found.snapshot.reference.id]
+                            .iter()
+                            .map(|marker| (Way::Backup, *marker)),
                     );
                 }
             }

@@ -3,7 +3,10 @@
 pub mod files;
 
 use knot_api::{SpaceBackup, SpaceBackups, counted, size};
-use knot_backups::{keepers::keeper_of, volumes::catalogue};
+use knot_backups::{
+    keepers::keeper_of,
+    volumes::{catalogue, retention::why_kept},
+};
 use knot_core::{model, replica::Doc};
 use knot_facts::{backups::backlog, setbacks};
 use knot_records::{BackupProgress, Snapshot};
@@ -23,6 +26,7 @@ const DAMAGED: &str = "the backup is damaged: a restore names the files that it 
 pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBackups {
     // Problems contain the names of files, and the output of commands.
     let may_enter = permissions::may(caller, space, SpaceAction::Enter);
+    let reasons = why_kept(&app.replica, space.id());
     let backup = |snapshot: Snapshot| SpaceBackup {
         problems: match may_enter && !is_withheld(&app.replica, Some(caller), space, &snapshot) {
             true => {
@@ -35,7 +39,12 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
             .then(|| backups::refusal(app, caller, space, &snapshot))
             .flatten()
             .map(|one| one.detail),
-        kept_as: Vec::new(),
+        kept_as: reasons
+            .get(&snapshot.reference)
+            .into_iter()
+            .flatten()
+            .map(ToString::to_string)
+            .collect(),
         size: snapshot.bytes(),
         complete: snapshot.is_intact(),
         keeper: keeper_of(&snapshot.reference).map(|keeper| server_name(app, keeper)),

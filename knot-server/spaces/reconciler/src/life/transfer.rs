@@ -7,6 +7,7 @@
 //! An interrupted transfer begins again in the same volumes. [`fill`] decides for how long.
 
 mod attached;
+mod chosen;
 mod copy;
 mod fill;
 mod missing;
@@ -27,6 +28,7 @@ use knot_records::{Incoming, Stage};
 
 pub use self::moving::CopyRequest;
 pub(crate) use self::{
+    chosen::restore_chosen,
     copy::copy_original,
     missing::restore_missing,
     moving::{receive, serve},

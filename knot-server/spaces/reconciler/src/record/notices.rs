@@ -138,6 +138,13 @@ pub(crate) fn volume_restored(tree: &Tree, name: &str, time: Timestamp) -> Space
     new(NoticeTopic::VolumeRestored, &tree.to_string(), message)
 }
 
+pub(crate) fn volumes_not_restored(names: &[String], why: &str) -> SpaceNotice {
+    let names = names.join(", ");
+    let message =
+        format!("the files of {names} have not changed, because their restore failed: {why}");
+    new(NoticeTopic::VolumeRestored, &names, message)
+}
+
 pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
     let message = format!(
         "the volume {name} has files, but no service uses it: run \

@@ -210,6 +210,60 @@ fn a_restart_empties_a_volume_once_wherever_its_home_is_killed() {
     }
 }
 
+#[test]
+fn one_volume_is_restored_once_wherever_its_home_is_killed() {
+    for (call, fault) in [
+        (Call::Stop, Fault::KillsAfter),
+        (Call::StartHelper, Fault::KillsAfter),
+        (Call::StopHelper, Fault::KillsBefore),
+        (Call::Start, Fault::KillsBefore),
+    ] {
+        play(12, async |world| {
+            world.enable_store().await;
+            world.start().await;
+            world.write("work", "thesis");
+            let backup = world.back_up().await;
+            world.write("work", "mistake");
+            let (directory, first) =
+                (world.mounts().unwrap().remove("/data").unwrap(), world.status().generation);
+            world.oracle.lock().chosen(world.space.uuid(), files(&[("work", "thesis")]));
+            world.inject(0, call, 0, fault);
+            world.request_volume("data", &backup).await;
+            world.request_restart().await;
+            let runs_again = |world: &World| {
+                let status = world.status();
+                status.generation > first && status.state == ObservedState::Running
+            };
+            world.until("the restart", |world| runs_again(world).then_some(())).await;
+            world.assert_files(&[("work", "thesis")]);
+
+            world.write("work", "draft");
+            world.restart_space().await;
+            world.assert_files(&[("work", "draft")]);
+            assert_eq!(read_files(&directory), files(&[("work", "mistake")]));
+            world.until("two volumes", |world| (world.volumes(0).len() == 2).then_some(())).await;
+        });
+    }
+}
+
+#[test]
+fn a_volume_gets_no_backup_from_before_a_share_that_the_request_has_missed() {
+    play(12, async |world| {
+        world.enable_store().await;
+        world.start().await;
+        world.write("work", "diary");
+        let backup = world.back_up().await;
+        world.write("work", "tidy");
+        world.stop().await;
+        world.request_volume("data", &backup).await;
+        world.share(Id::from_uuid(Uuid::max())).await;
+        let cause = world.try_start().await.unwrap_err();
+        assert!(cause.contains("older than a share"), "{cause}");
+        world.try_start().await.unwrap();
+        world.assert_files(&[("work", "tidy")]);
+    });
+}
+
 /// The record of a volume while release 0.4.0 empties it in place.
 #[derive(Serialize)]
 struct EmptiedInPlace {

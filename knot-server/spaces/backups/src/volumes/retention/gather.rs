@@ -95,6 +95,9 @@ impl<'a> Retention<'a> {
         let decide = |restored: &[Doc<Space>]| {
             let mut pins = self.pins.clone();
             pin_sources(&mut pins, Reason::Awaited, restored, |one| one.pending_fill().is_some());
+            let chosen =
+                self.documents.iter().flat_map(|(space, _)| space.volume_restores.values());
+            pins.entry(Reason::Awaited).or_default().extend(chosen.cloned());
             let policy = match place {
                 Place::Store => self.in_store(&own, restored, &mut pins),
                 Place::Keeper(_) if removal.is_some() => {

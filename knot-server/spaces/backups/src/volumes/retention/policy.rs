@@ -15,7 +15,7 @@ use self::{
 };
 use super::reason::Reason::{
     self, Archived, Baseline, BeforeLoss, Daily, Hourly, LastGood, LastHour, Latest, LeftBehind,
-    LooseVolume, Monthly, Recent, Requested, WayBack, Weekly,
+    LooseVolume, Monthly, Recent, Requested, Undo, WayBack, Weekly,
 };
 use crate::volumes::gaps::has_all_trees;
 
@@ -46,7 +46,13 @@ impl Policy {
         // Worse snapshots never take the place of better ones.
         let grades = &[States, WithTrees, Intact];
         let rules = vec![
-            Rule(Recent, grades, |one| !is_change(one), Last(Moment), last.unwrap_or(3).max(1)),
+            Rule(
+                Recent,
+                grades,
+                |one| !is_change(one) && !is_undo(one),
+                Last(Moment),
+                last.unwrap_or(3).max(1),
+            ),
             Rule(Recent, grades, is_change, First(Moment), 6),
             Rule(Recent, grades, is_change, First(TenMinutes), 6),
             LAST_HOUR,
@@ -57,6 +63,7 @@ impl Policy {
             Rule(BeforeLoss, &[States], |one| one.protected, Newest, 10),
             Rule(BeforeLoss, &[States], |one| one.protected, Largest, 10),
             Rule(Archived, &[Archives], any, Newest, 10),
+            Rule(Undo, &[States], is_undo, Newest, 10),
         ];
         Self { rules, grace: Some(DAY), ..Self::default() }
     }
@@ -95,8 +102,15 @@ impl Policy {
         let both = &[States, Work];
         let rules = vec![
             Rule(Requested, both, is_requested, Newest, 3),
-            Rule(Recent, both, |one| !is_change(one) && !is_requested(one), Newest, 3),
-            Rule(Recent, both, any, First(Moment), 6),
+            Rule(Undo, both, is_undo, Newest, 3),
+            Rule(
+                Recent,
+                both,
+                |one| !is_change(one) && !is_requested(one) && !is_undo(one),
+                Newest,
+                3,
+            ),
+            Rule(Recent, both, |one| !is_undo(one), First(Moment), 6),
             Rule(Recent, both, any, First(TenMinutes), 3),
             Rule(Hourly, both, any, First(Hour), 3),
             Rule(Daily, both, any, First(Day), 2),
@@ -151,6 +165,11 @@ pub(super) fn is_change(one: &Snapshot) -> bool {
 
 fn is_requested(one: &Snapshot) -> bool {
     one.reason == BackupReason::Requested
+}
+
+/// Such a snapshot displaces no other one, which the restore may be about to read.
+fn is_undo(one: &Snapshot) -> bool {
+    one.reason == BackupReason::BeforeRestore
 }
 
 /// Snapshots that can take each other's place.

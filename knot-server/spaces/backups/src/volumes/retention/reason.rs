@@ -11,6 +11,8 @@ knot_core::string_enum! {
         Awaited = "being restored",
         /// It is one of the last that users have requested.
         Requested = "requested",
+        /// It undoes one of the last restores of a path or of volumes.
+        Undo = "undo",
         /// It is one of the last of archives.
         Archived = "archived",
         /// The files were replaced or halved after it.

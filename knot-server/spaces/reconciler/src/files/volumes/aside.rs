@@ -11,7 +11,7 @@ use knot_core::{
     replica::{Batch, Doc, EditError},
     schema::Edit,
 };
-use knot_engine::Driver;
+use knot_engine::{Driver, VolumeSpec};
 use knot_facts::{failure::Failure, indexes::volumes_of, volumes::engine_id};
 use knot_records::VolumeStatus;
 use uuid::Uuid;
@@ -61,6 +61,38 @@ pub(crate) async fn empty(
         });
         context.replica.commit(batch).await?;
         release(context, target.id()).await?;
+        record::warn(context, space.id(), notices::volume_replaced(&space.name, old, name)).await?;
+    }
+    Ok(())
+}
+
+/// Commits a batch, in which the volumes with these names get these ids on the engine. Sets their files aside, and tells
+/// the users.
+pub(crate) async fn replace(
+    context: &Context,
+    space: &Doc<Space>,
+    filled: &[VolumeSpec],
+    mut batch: Batch,
+) -> Result<(), EditError> {
+    let mut names = OldNames::new();
+    for VolumeSpec { id: engine, name, .. } in filled {
+        let id = Volume::id_of(space.id(), name);
+        if let Some(target) = context.replica.get(id).filter(|one| has_files(context, space, one)) {
+            let old = free_name(context, space.id(), name, &names);
+            set_aside(context, space, &target, &old, &mut batch).await?;
+            names.insert(name.clone(), old);
+        }
+        let reattach = Reattach { engine: *engine, volumes_reset_at: space.volumes_reset_at };
+        batch.edit(id, move |edit| {
+            edit.set(Volume::reattach, Some(reattach));
+            Ok(())
+        });
+    }
+    context.replica.commit(batch).await?;
+    for VolumeSpec { id: engine, name, .. } in filled {
+        hold(context, Volume::id_of(space.id(), name), *engine).await?;
+    }
+    for (name, old) in &names {
         record::warn(context, space.id(), notices::volume_replaced(&space.name, old, name)).await?;
     }
     Ok(())

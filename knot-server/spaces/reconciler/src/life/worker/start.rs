@@ -149,6 +149,7 @@ impl Worker {
         record::renew_warnings(&self.context, self.space, NoticeTopic::LimitIgnored, ignored)
             .await?;
         transfer::restore_missing(&self.context, space, &**driver).await.map_err(of_files)?;
+        transfer::restore_chosen(&self.context, self.space).await.map_err(of_files)?;
         self.gather_images(space, &template, &**driver).await;
         self.use_checked_images(&**driver, &mut spec);
         let setup = Setup::new(&self.context, space, &template, driver, spec);

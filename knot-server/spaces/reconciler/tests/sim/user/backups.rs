@@ -163,6 +163,15 @@ impl World {
             .await;
     }
 
+    /// Asks for the files of a backup in one volume, at the next start.
+    pub(crate) async fn request_volume(&self, name: &'static str, snapshot: &Snapshot) {
+        let snapshot = snapshot.reference.clone();
+        let choose = move |edit: &mut knot_core::schema::Edit<'_, Space>| {
+            edit.put(Space::volume_restores, &name.to_owned(), snapshot);
+        };
+        self.request("the restore of a volume", choose).await;
+    }
+
     /// Restores a backup into the space, and waits until it runs.
     pub(crate) async fn restore(&mut self, snapshot: &Snapshot) {
         let files = self.read(snapshot).await.unwrap();
