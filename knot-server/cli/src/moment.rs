@@ -19,9 +19,6 @@ fn read(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     if let Ok(exact) = text.parse::<Timestamp>() {
         return Some(exact);
     }
-    if let Ok(span) = text.parse::<Span>() {
-        return Some(now.checked_sub(span.abs()).ok()?.timestamp());
-    }
     let at = |date: Date, time: Time| {
         Some(
             DateTime::from_parts(date, time)
@@ -33,6 +30,9 @@ fn read(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     if let Some(time) = time(text) {
         let has_passed = (time.hour(), time.minute()) <= (now.hour(), now.minute());
         return at(if has_passed { now.date() } else { now.date().yesterday().ok()? }, time);
+    }
+    if let Ok(span) = text.parse::<Span>() {
+        return Some(now.checked_sub(span.abs()).ok()?.timestamp());
     }
     let is_date = text.starts_with(|first: char| first.is_ascii_digit());
     match text.split_once(if is_date && !text.contains(' ') { 't' } else { ' ' }) {

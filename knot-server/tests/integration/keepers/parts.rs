@@ -16,7 +16,7 @@ fn undo_of(output: &str) -> &str {
 #[test]
 #[ignore = "slow, in each run"]
 fn a_file_a_directory_and_a_volume_come_back_and_each_restore_can_be_undone() {
-    let site = Keepers::start_with(2, "volumes: {data: /data}", |_, _| ());
+    let site = Keepers::start(2);
     let long = "n".repeat(120);
     let write = format!(
         "mkdir -p src/deep; echo one > src/a; echo long > src/deep/{long}; ln -s a src/link; \

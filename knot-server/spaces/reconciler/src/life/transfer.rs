@@ -120,7 +120,10 @@ pub(crate) async fn discard(
         context.helpers.interrupt(id).await;
         context.helpers.remove_unused(&**driver).await;
         for (tree, volume) in incoming.trees.iter().zip(incoming.volumes(id)) {
-            if !volumes::is_recorded(context, tree.volume(id), volume)
+            // After a restore of single volumes, documents lead to them before records do.
+            let chosen = context.replica.get(tree.volume(id)).and_then(|one| one.reattach);
+            if chosen.is_none_or(|chosen| chosen.engine != volume)
+                && !volumes::is_recorded(context, tree.volume(id), volume)
                 && let Err(error) = driver.remove_volume(volume).await
             {
                 tracing::warn!(space = %id, %volume, %error, "removing an unused volume failed");

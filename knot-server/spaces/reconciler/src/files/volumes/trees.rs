@@ -264,10 +264,9 @@ pub(crate) fn is_old(replica: &Replica, space: Id<Space>, tree: &Tree) -> bool {
     }
 }
 
-/// Returns whether the document of a volume or the record of any server names this engine id, as current or as archived.
+/// Returns whether the record of any server names this engine id, as current or as archived.
 pub(crate) fn is_recorded(context: &Context, id: Id<Volume>, engine: Uuid) -> bool {
     let records = context.replica.all_records::<VolumeStatus>(id);
     let mut names = records.iter().flat_map(|(_, one)| one.engine_id.iter().chain(&one.archived));
-    let chosen = context.replica.get(id).and_then(|volume| volume.reattach);
-    chosen.is_some_and(|one| one.engine == engine) || names.any(|name| *name == engine.to_string())
+    names.any(|name| *name == engine.to_string())
 }
