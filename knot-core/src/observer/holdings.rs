@@ -40,6 +40,8 @@ pub(super) struct Holdings {
     forgets_members: bool,
     /// A patch has not fitted these kinds. The next comparison replaces their views.
     diverged: BTreeSet<Kind>,
+    /// A patch of the current member has fitted these documents. So its later ones fit too, without a checksum.
+    fitting: BTreeSet<Key>,
 }
 
 impl Holdings {
@@ -86,8 +88,17 @@ impl Holdings {
                 database.commit((&[], &Patches::new()), &[], Some(&state))?;
             }
         }
-        let (unconfirmed, forgets_members, diverged) = Default::default();
-        Ok(Self { observed, database, state, declared, unconfirmed, forgets_members, diverged })
+        let (unconfirmed, forgets_members, diverged, fitting) = Default::default();
+        Ok(Self {
+            observed,
+            database,
+            state,
+            declared,
+            unconfirmed,
+            forgets_members,
+            diverged,
+            fitting,
+        })
     }
 
     pub(super) fn replica(&self) -> &Replica {
@@ -135,6 +146,7 @@ impl Holdings {
 
     /// Returns the page after a key.
     pub(super) fn page(&mut self, after: Option<Key>) -> Page {
+        self.fitting.clear();
         let (replica, kinds) = (self.observed.replica(), self.declared.keys().copied().collect());
         if let Some(unconfirmed) = &mut self.unconfirmed {
             *unconfirmed = replica.keys_after(&kinds, None, usize::MAX).into_iter().collect();
@@ -207,6 +219,7 @@ impl Holdings {
         }
         for (key, applied) in &patches {
             if let Some(Item::Document { view, .. }) = items.get(key)
+                && !self.fitting.contains(key)
                 && applied.last().is_some_and(|last| last.sum != checksum(&view.fields))
             {
                 self.diverged.insert(key.kind());
@@ -236,6 +249,8 @@ impl Holdings {
             committed.map_err(|error| Refusal::Unavailable(error.to_string()))?;
         }
         self.observed.show(items, &forgotten);
+        self.fitting.extend(patches.into_keys());
+        replaced.iter().for_each(|key| _ = self.fitting.remove(key));
         if is_compared {
             (self.unconfirmed, self.forgets_members) = (None, false);
             self.diverged.clear();

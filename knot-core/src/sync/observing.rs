@@ -196,10 +196,17 @@ pub(crate) fn differences<T: Clone + PartialEq>(
     before: &BTreeMap<String, T>,
     after: &BTreeMap<String, T>,
 ) -> Differences<T> {
-    let removed = before.keys().filter(|key| !after.contains_key(*key)).map(|key| (key, None));
-    let written = after.iter().filter(|(key, value)| before.get(*key) != Some(*value));
-    let all = removed.chain(written.map(|(key, value)| (key, Some(value))));
-    all.map(|(key, value)| (key.clone(), value.cloned())).collect()
+    let (mut before, mut found) = (before.iter().peekable(), Differences::new());
+    for (key, value) in after {
+        while let Some((removed, _)) = before.next_if(|(old, _)| *old < key) {
+            found.insert(removed.clone(), None);
+        }
+        if before.next_if(|(old, _)| *old == key).is_none_or(|(_, old)| old != value) {
+            found.insert(key.clone(), Some(value.clone()));
+        }
+    }
+    found.extend(before.map(|(removed, _)| (removed.clone(), None)));
+    found
 }
 
 fn apply<T: Clone>(differences: &Differences<T>, map: &mut BTreeMap<String, T>) {

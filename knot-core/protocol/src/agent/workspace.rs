@@ -21,9 +21,6 @@ pub const READ_ONLY_CHECKOUT: &str = "/.knot-checkout-ro";
 pub const DOCKER_VOLUMES: &str = "/var/lib/docker/volumes";
 /// The argument with which the agent's program changes `/etc/hosts`. An address and its names follow.
 pub const SET_HOSTS: &str = "--set-hosts";
-/// The argument with which that program describes a process that is writing a file in the directories that follow.
-#[doc(hidden)]
-pub const FIND_WRITER: &str = "--find-writer";
 /// The variable of a service in which the agent's program must be the name server.
 #[doc(hidden)]
 pub const NAME_SERVER_VARIABLE: &str = "KNOT_NAME_SERVER";
