@@ -4,7 +4,7 @@ use std::{
     env,
     ffi::OsString,
     fs::{self, DirBuilder, File},
-    io::{self, BufReader, Read, Write as _},
+    io::{self, BufRead as _, BufReader, Read, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, chown},
     path::{Path, PathBuf},
     process::{self, ExitCode},
@@ -47,13 +47,23 @@ fn unpack(from: impl Read, root: &Path) -> io::Result<()> {
     // With its old time, build tools would take the file for unchanged.
     archive.set_preserve_mtime(false);
     archive.set_preserve_ownerships(is_root);
+    archive.set_preserve_permissions(is_root);
+    let (mut first, mut failures) = (None, 0_usize);
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path = root.join(entry.path()?);
-        let written = place(&mut entry, &path, is_root);
-        written.map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
+        if let Err(error) = place(&mut entry, &path, is_root) {
+            first.get_or_insert_with(|| format!("{}: {}", path.display(), error.kind()));
+            failures += 1;
+        }
     }
-    Ok(())
+    match (first, failures) {
+        (None, _) => Ok(()),
+        (Some(first), 1) => Err(io::Error::other(first)),
+        (Some(first), _) => {
+            Err(io::Error::other(format!("{first}, and {} more failed", failures - 1)))
+        }
+    }
 }
 
 fn place(entry: &mut Entry<'_, impl Read>, path: &Path, is_root: bool) -> io::Result<()> {
@@ -69,10 +79,30 @@ fn place(entry: &mut Entry<'_, impl Read>, path: &Path, is_root: bool) -> io::Re
     }
     // An interrupted stream must leave no half file under its name.
     let part = parent.join(format!(".knot-restore-{}", process::id()));
-    // The crate's own message names the temporary file.
-    let cause = |error: io::Error| io::Error::from(error.kind());
-    let placed = entry.unpack(&part).map_err(cause).and_then(|_| fs::rename(&part, path));
+    let placed = entry.unpack(&part).and_then(|_| match has_same_content(&part, path) {
+        // The file keeps its time and its other links.
+        Ok(true) => fs::remove_file(&part),
+        _ => fs::rename(&part, path),
+    });
     placed.inspect_err(|_| drop(fs::remove_file(&part)))
+}
+
+/// Returns whether two paths are regular files with the same content and permissions.
+fn has_same_content(a: &Path, b: &Path) -> io::Result<bool> {
+    let (of_a, of_b) = (fs::symlink_metadata(a)?, fs::symlink_metadata(b)?);
+    if !of_a.is_file() || (of_a.len(), of_a.permissions()) != (of_b.len(), of_b.permissions()) {
+        return Ok(false);
+    }
+    let (mut a, mut b) = (BufReader::new(File::open(a)?), File::open(b)?);
+    loop {
+        let piece = a.fill_buf()?;
+        let mut other = vec![0; piece.len()];
+        b.read_exact(&mut other)?;
+        if piece.is_empty() || piece != other {
+            return Ok(piece.is_empty());
+        }
+        a.consume(other.len());
+    }
 }
 
 #[cfg(test)]
@@ -106,5 +136,12 @@ mod tests {
         assert_eq!((read("a"), fs::read_dir(&root).unwrap().count()), ("today".to_owned(), 2));
         unpack(&*whole, root.path()).unwrap();
         assert_eq!(["a", "gone/b", "new"].map(read), ["yesterday", "deleted", "today"]);
+
+        fs::hard_link(root.path().join("a"), root.path().join("link")).unwrap();
+        let blocked = archive(&[("gone", "a file"), ("a", "yesterday"), ("new", "older")]);
+        let error = unpack(&*blocked, root.path()).unwrap_err().to_string();
+        assert!(error.ends_with("gone: is a directory"), "{error}");
+        fs::write(root.path().join("link"), "linked").unwrap();
+        assert_eq!(["a", "new"].map(read), ["linked", "older"]);
     }
 }

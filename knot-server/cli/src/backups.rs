@@ -129,8 +129,12 @@ impl Backup {
             client.query(&target, &[("path", path)]).await?;
         if response.value.versions.is_empty() {
             let (space, path) = (clean(&self.space), clean(path));
+            let hint = match path.starts_with('/') {
+                true => "outside volumes, backups have only files that were changed",
+                false => "a relative path begins where its terminals open",
+            };
             return Err(Failure::operation(format!(
-                "no backup of {space} has {path}: a relative path begins where its terminals open; see `knot backup files {space} .`"
+                "no backup of {space} has {path}: {hint}; see `knot backup files {space}`"
             )));
         }
         Ok(response)
@@ -169,6 +173,8 @@ async fn now(context: &Context, client: &Client, space: &str, wait: &Wait) -> Re
         return context.output.show(&list.raw, |_| format!("Request accepted; {hint}\n"));
     };
     let progress = Progress::new(space, context.shows_progress());
+    // A guest may not see the new backup.
+    let earlier = if list.value.requested { list.value.backups.clone() } else { Vec::new() };
     while list.value.requested {
         if progress.elapsed() > limit {
             return Err(Failure::timed_out(format!("the backup has not ended yet: {hint}")));
@@ -182,14 +188,16 @@ async fn now(context: &Context, client: &Client, space: &str, wait: &Wait) -> Re
     if let Some(cause) = disabled.or(failure) {
         return Err(Failure::operation(format!("the backup failed: {cause}")));
     }
-    let backup = backups.into_iter().find(|backup| backup.reason == "requested");
+    let is_new = |backup: &SpaceBackup| earlier.iter().all(|one| one.id != backup.id);
+    let backup = backups.into_iter().find(|backup| backup.reason == "requested" && is_new(backup));
     let Some(backup) = backup else {
         let own = client.get::<knot_api::User>(&routes::GET_ACCOUNT.at([])).await?.value;
         let shown = client.get::<Space>(&routes::GET_SPACE.at([space])).await?.value;
         if !shown.shares.contains(&own.name) {
             return Err(Failure::operation("the space has no files to back up"));
         }
-        let text = "The backup has ended; guests see none that has old files\n";
+        let text =
+            "The backup has ended; it has files that are not for guests, so you do not see it\n";
         return context.output.show(&list.raw, |_| text.to_owned());
     };
     if !backup.complete {

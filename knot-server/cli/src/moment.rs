@@ -3,11 +3,21 @@
 use jiff::{
     Span, Timestamp, ZonedDateTime,
     civil::{Date, DateTime, Time, Weekday},
+    tz::TimeZone,
 };
 
 /// Returns the last instant that a text can mean. So a day stands for its end, and `14:00` includes that minute.
 pub(crate) fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
-    read(&text.trim().to_lowercase(), now).ok_or_else(|| {
+    let lower = text.to_lowercase();
+    let words = lower.split_whitespace().filter(|word| *word != "at");
+    let words =
+        Vec::from_iter(words.map(|word| if matches!(word, "a" | "an") { "1" } else { word }));
+    let found = match words.as_slice() {
+        ["now"] => Some(now.timestamp()),
+        [rest @ .., "utc"] => read(&rest.join(" "), &now.with_time_zone(TimeZone::UTC)),
+        all => read(&all.join(" "), now),
+    };
+    found.ok_or_else(|| {
         format!(
             "invalid time `{text}`: expected one such as 14:00, yesterday, \"monday 9:30\", \
              \"2 hours ago\" or \"2027-01-08 14:00\""
@@ -27,27 +37,31 @@ fn read(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
                 .timestamp(),
         )
     };
+    let has_passed = |time: Time| (time.hour(), time.minute()) <= (now.hour(), now.minute());
     if let Some(time) = time(text) {
-        let has_passed = (time.hour(), time.minute()) <= (now.hour(), now.minute());
-        return at(if has_passed { now.date() } else { now.date().yesterday().ok()? }, time);
+        return at(if has_passed(time) { now.date() } else { now.date().yesterday().ok()? }, time);
     }
     if let Ok(span) = text.parse::<Span>() {
         return Some(now.checked_sub(span.abs()).ok()?.timestamp());
     }
     let is_date = text.starts_with(|first: char| first.is_ascii_digit());
-    match text.split_once(if is_date && !text.contains(' ') { 't' } else { ' ' }) {
-        Some((first, second)) => at(day(first, now.date())?, time(second.trim())?),
-        None => at(day(text, now.date())?, Time::MAX),
-    }
+    let (date, time) = match text.split_once(if is_date && !text.contains(' ') { 't' } else { ' ' })
+    {
+        Some((first, second)) => (first, time(second)?),
+        None => (text, Time::MAX),
+    };
+    at(day(date, now.date(), has_passed(time))?, time)
 }
 
-fn day(text: &str, today: Date) -> Option<Date> {
+/// The name of today's weekday means today if the time `has_passed`.
+fn day(text: &str, today: Date, has_passed: bool) -> Option<Date> {
     const WEEK: [&str; 7] =
         ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
     let mut week = WEEK.into_iter().zip(Weekday::Monday.cycle_forward());
     match (text, week.find(|(name, _)| text.len() >= 3 && name.starts_with(text))) {
         ("today", _) => Some(today),
         ("yesterday", _) => today.yesterday().ok(),
+        (_, Some((_, weekday))) if has_passed && weekday == today.weekday() => Some(today),
         (_, Some((_, weekday))) => today.nth_weekday(-1, weekday).ok(),
         _ => text.parse().ok(),
     }
@@ -63,7 +77,7 @@ fn time(text: &str) -> Option<Time> {
 
 #[cfg(test)]
 mod tests {
-    use jiff::tz::{TimeZone, offset};
+    use jiff::tz::offset;
 
     use super::*;
 
@@ -81,7 +95,11 @@ mod tests {
             (" Yesterday", "01-09 22:59:59"),
             ("yesterday 2:30pm", "01-09 13:30:59"),
             ("fri", "01-08 22:59:59"),
-            ("sunday 9:00", "01-03 08:00:59"),
+            ("sunday 9:00", "01-10 08:00:59"),
+            ("sunday 11:00", "01-03 10:00:59"),
+            ("now", "01-10 08:30:05"),
+            ("an hour ago", "01-10 07:30:05"),
+            ("yesterday at 14:00 UTC", "01-09 14:00:59"),
             ("2 hours ago", "01-10 06:30:05"),
             ("90m", "01-10 07:00:05"),
             ("3 days ago", "01-07 08:30:05"),

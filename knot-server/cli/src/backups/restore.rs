@@ -63,7 +63,8 @@ pub(super) async fn run(
         Some(_) => create::space(client, &target, &request, None).await?,
         None => client.transfer(&target, &[], Body::Json(&request)).await?,
     };
-    let (name, undo) = (clean(&space.value.name), undo(client, &from.space, &request).await);
+    let (name, undo) =
+        (clean(&space.value.name), undo(client, &from.space, &request).await.unwrap_or_default());
     if let Some(path) = &request.path {
         return context.output.show(&space.raw, |_| format!("Restored {}\n{undo}", clean(path)));
     }
@@ -80,14 +81,24 @@ pub(super) async fn run(
 }
 
 /// Returns the line that names the backup with the files from before the restore of a part.
-async fn undo(client: &Client, space: &str, request: &RestoreBackup) -> String {
+async fn undo(client: &Client, space: &str, request: &RestoreBackup) -> Option<String> {
     if request.path.is_none() && request.service.is_none() && request.volumes.is_empty() {
-        return String::new();
+        return None;
     }
-    let list = client.get::<SpaceBackups>(&routes::LIST_BACKUPS.at([space])).await;
-    let mut all = list.map(|list| list.value.backups).unwrap_or_default().into_iter();
-    let before = all.find(|one| ["before-restore", "requested"].contains(&&*one.reason));
-    before.map_or_else(String::new, |one| {
-        format!("To undo this, restore the same with `--backup {}`\n", clean(&short(&one.id)))
-    })
+    let list = client.get::<SpaceBackups>(&routes::LIST_BACKUPS.at([space])).await.ok()?;
+    let mut all = list.value.backups.into_iter();
+    let id = all.find(|one| ["before-restore", "requested"].contains(&&*one.reason))?.id;
+    if let Some(path) = &request.path {
+        // Nothing was replaced if the path did not exist.
+        let before = Backup { space: space.to_owned(), backup: id.clone(), at: None };
+        before
+            .versions(client, path)
+            .await
+            .ok()?
+            .value
+            .versions
+            .first()
+            .filter(|one| one.backup == id)?;
+    }
+    Some(format!("To undo this, restore the same with `--backup {}`\n", clean(&short(&id))))
 }

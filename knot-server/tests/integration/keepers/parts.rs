@@ -41,7 +41,7 @@ fn a_file_a_directory_and_a_volume_come_back_and_each_restore_can_be_undone() {
     site.knot(&format!("backup restore dev src/a --backup {}", undo_of(&output)));
     assert_eq!(site.shell("dev", "cat src/a"), "two\n");
     // No time is needed for a file that was deleted.
-    site.knot("backup restore dev src/big");
+    assert_eq!(site.knot("backup restore dev src/big"), "Restored src/big\n");
     assert_eq!(site.shell("dev", "cksum < src/big"), sum);
     site.knot(&format!("backup restore dev src --backup {id}"));
     let shown = site.shell("dev", "cat src/link src/b src/deep/*; stat -c %a src/big");

@@ -14,7 +14,7 @@ use knot_core::{
     replica::{Committed, Doc},
 };
 use knot_facts::backups::Coverage;
-use knot_records::Snapshot;
+use knot_records::{BackupReason, Snapshot};
 use knot_server_state::{
     access::{Caller, Feature, Lookup, lookup::find_with_feature, permissions::SpaceAction},
     app::{App, Reachability, cluster::server_name, open_backups::Slot},
@@ -200,7 +200,14 @@ pub async fn find_readable(
     let paths = Paths::of(&app.replica, &space);
     let path = paths.in_backup(typed)?;
     let latest = (backup == LATEST).then(|| catalogue::latest_at(&app.replica, space.id(), &path));
-    let snapshot = latest.flatten().map_or_else(
+    let is_hidden = |one: &Snapshot| before_share::is_hidden(caller, &space, one);
+    // For a guest, the latest is the first in that guest's list.
+    let latest = latest.flatten().map(|latest| {
+        let all = is_hidden(&latest).then(|| catalogue::of_space(&app.replica, space.id()));
+        let is_state = |one: &Snapshot| one.reason != BackupReason::Archived && !is_hidden(one);
+        all.into_iter().flatten().find(is_state).unwrap_or(latest)
+    });
+    let snapshot = latest.map_or_else(
         || find(app, caller, &space, backup),
         |one| check_owner(app, caller, &space, one),
     )?;

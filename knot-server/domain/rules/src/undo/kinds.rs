@@ -41,6 +41,7 @@ const SPACE_FIELDS: &[&str] = &[
     "takeovers_seen",
     "template",
     "ttl",
+    "volume_restores",
 ];
 
 impl Undeletable for Space {

@@ -117,7 +117,8 @@ pub(crate) async fn one(
         return visit.show(&app, Err(problem)).await;
     }
     let tab = BackupsTab { problem: Some(problem.detail), ..tab(&app, &visit) };
-    (problem.code.status(), visit.show(&app, Ok(Tab::Backups(tab))).await).into_response()
+    // With the status 404, the page's script would take the space for deleted.
+    visit.show(&app, Ok(Tab::Backups(tab))).await
 }
 
 fn tab(app: &App, visit: &SpaceVisit) -> BackupsTab {
@@ -188,6 +189,7 @@ fn parts(app: &App, Readable { space, snapshot, paths, .. }: &Readable) -> Vec<B
             Some(one) => Some(("service", one.service.clone())),
             None => volume.map(|one| ("volumes", one.name.clone())),
         };
+        let shown = shown.map(|at| if at == "/" { "/ (outside volumes)".to_owned() } else { at });
         let name = shown.unwrap_or_else(|| path.rsplit('/').next().unwrap_or(path).to_owned());
         Some(BackupPart { path: path.clone(), name, what, size: *size, request })
     };

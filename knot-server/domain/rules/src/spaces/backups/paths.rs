@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knot_backups::volumes::{catalogue, lineage};
 use knot_core::{
+    agent::workspace::OTHER_VOLUMES,
     model::{Repository, Space, SystemVolume, Tree},
     replica::{Doc, Replica},
 };
@@ -114,7 +115,8 @@ impl Paths {
     /// Returns the place of a backup's path in the space: a directory, `/` or `~`, and the path below that. Returns `None`
     /// if the space's own container does not have it.
     pub fn in_space(&self, path: &[u8]) -> Option<(&'static str, Vec<u8>)> {
-        let (path, mut mounts) = (names(path), self.mounts.iter());
+        let (path, of_services) = (names(path), names(OTHER_VOLUMES));
+        let mut mounts = self.mounts.iter().filter(|(at, _)| !at.starts_with(&of_services));
         let found =
             mounts.find_map(|(at, tree)| Some([at, path.strip_prefix(&**tree)?].concat()))?;
         Some((if self.is_local { "~" } else { "/" }, found.join(&b'/')))
@@ -156,16 +158,13 @@ mod tests {
     fn paths() -> Paths {
         let mounts = [
             ("", "volumes/.system"),
+            ("/.volumes/db", "volumes/db"),
             ("/root", "volumes/home"),
             ("/workspaces/app", "volumes/checkout"),
             ("/workspaces/app/data", "volumes/data"),
         ];
         Paths {
-            roots: mounts
-                .map(|(_, tree)| names(tree))
-                .into_iter()
-                .chain([names("volumes/db")])
-                .collect(),
+            roots: mounts.map(|(_, tree)| names(tree)).into(),
             mounts: mounts.map(|(at, tree)| (names(at), names(tree))).into(),
             folder: Some(names("/workspaces/app")),
             home: Some(names("/root")),

@@ -12,7 +12,7 @@ use knot_backups::volumes::gaps;
 use knot_core::{
     agent::{
         Command, CommandSpec, Exit, FromAgent, MAX_CHUNK, Open, ToAgent,
-        files::{Kind, OWN_PROGRAM, PUT_BACK, SHOW_FILE},
+        files::{OWN_PROGRAM, PUT_BACK, SHOW_FILE},
     },
     model::Space,
     replica::{Committed, Doc},
@@ -46,15 +46,15 @@ pub async fn put_back(
         Problem::new(code, format!("cannot restore `{}`: {why}", String::from_utf8_lossy(typed)))
     };
     let (reader, _slot) = open(app, caller, &snapshot.reference).await?;
-    let entry = reader.entry(path).await.map_err(|error| found.problem(app, &error))?;
-    // A directory can have files that were deleted before a share, and that the caller does not think of.
-    let check_guests = || match app.replica.get(space.id()) {
-        Some(now) if entry.kind == Kind::Directory => before_share::check_restore(&now, snapshot),
-        _ => Ok(()),
+    reader.entry(path).await.map_err(|error| found.problem(app, &error))?;
+    let check_guests = || {
+        app.replica
+            .get(space.id())
+            .map_or(Ok(()), |now| before_share::check_restore(&now, snapshot))
     };
     let (top, below) = paths.in_space(path).ok_or_else(|| {
         let why =
-            "no path of the space leads there; restore a whole volume with --volume or --service";
+            "the space does not use this volume itself; restore all of it with --service, or download a file with `knot backup get`";
         refuse(Code::InvalidValue, why)
     })?;
     if gaps::has_gap_in(snapshot, path) {
@@ -72,11 +72,19 @@ pub async fn put_back(
             let why = "no backup can read all of today's files there; name a part of it";
             return Err(refuse(Code::InvalidValue, why));
         }
+        if before_share::is_hidden(caller, space, &today) {
+            let why = "you could not undo that, because guests get no backup of the space at present; ask its owner";
+            return Err(refuse(Code::Forbidden, why));
+        }
         check_guests()?;
         let archive =
             reader.pack(path.clone(), below).map_err(|error| found.problem(app, &error).detail);
         let written = run(app, space, [PUT_BACK, top], archive.boxed()).await;
-        written.map(|_| request).map_err(|why| refuse(Code::UpstreamFailed, &why))
+        written.map(|_| request).map_err(|why| {
+            let before = knot_api::short(&today.reference.id);
+            let why = format!("{why}; if it has replaced other files, backup {before} has those");
+            refuse(Code::UpstreamFailed, &why)
+        })
     };
     tokio::select! {
         done = work => done,
