@@ -44,7 +44,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         wait: Wait,
     },
-    /// List the backups of a space, or the versions of one of its files
+    /// List the backups of a space and the files that it has set aside, or the versions of one of its files
     #[command(visible_alias = "list")]
     Ls {
         /// Name or id of the space
@@ -70,6 +70,14 @@ pub(crate) enum Command {
     },
     /// Bring back all files of a space, a volume, or one file or directory; each restore can be undone
     Restore(restore::Restore),
+    /// Delete files that a space has set aside, or end the notice about newer work
+    #[command(visible_alias = "delete")]
+    Rm {
+        /// Name or id of the space
+        space: String,
+        /// Id from `knot backup ls`; for a deleted space, the engine id of an archived volume
+        id: String,
+    },
 }
 
 /// Selects a backup.
@@ -96,7 +104,8 @@ impl Backup {
         let at = moment::parse(&text, &ZonedDateTime::now()).map_err(Failure::usage)?;
         let all: SpaceBackups = client.get(&routes::LIST_BACKUPS.at([&self.space])).await?.value;
         // Archived files are older than the time of their backup.
-        let states = Vec::from_iter(all.backups.into_iter().filter(|one| one.reason != "archived"));
+        let mut states = all.backups;
+        states.retain(|one| one.reason != "archived" && one.set_aside.is_none());
         let is_in_time =
             |one: &&SpaceBackup| one.time.parse().is_ok_and(|time: Timestamp| time <= at);
         let found = states.iter().find(is_in_time).ok_or_else(|| {
@@ -162,6 +171,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             get(context, &client, &from.resolve(context, &client).await?, &path, to).await
         }
         Command::Restore(options) => restore::run(context, &client, options).await,
+        Command::Rm { space, id } => {
+            client.delete(&routes::DELETE_BACKUP.at([&space, &id])).await?;
+            context.output.show(&json!({ "id": id, "state": "deleting" }), |_| {
+                format!("{} is given up; its backup, if any, expires by itself\n", clean(&id))
+            })
+        }
     }
 }
 
@@ -227,23 +242,32 @@ async fn list(context: &Context, client: &Client, space: &str) -> Result<(), Fai
     let row = |backup: &SpaceBackup| {
         let state = match backup.complete {
             _ if backup.refusal.is_some() => Cell::coloured("unavailable", Some(Colour::Bad)),
+            _ if backup.newer_work => Cell::coloured("newer work", Some(Colour::Busy)),
+            _ if backup.set_aside.is_some() => "set aside".into(),
             true => "complete".into(),
             false => Cell::coloured("incomplete", Some(Colour::Bad)),
+        };
+        let (files, volumes) = match &backup.set_aside {
+            Some(set) => (String::new(), set.names()),
+            None => (backup.files.to_string(), String::new()),
         };
         [
             short(&backup.id).into(),
             local(&backup.time).into(),
             age(&backup.time, response.now).into(),
             backup.reason.as_str().into(),
-            backup.files.to_string().into(),
-            size(backup.size).into(),
+            files.into(),
+            backup.size_label().into(),
             state,
             backup.keeper.as_deref().unwrap_or("store").into(),
             backup.kept().into(),
+            volumes.into(),
         ]
     };
     context.output.show(&response.raw, |colour| {
-        let heading = ["ID", "TIME", "AGE", "REASON", "FILES", "SIZE", "STATE", "PLACE", "KEPT AS"];
+        let heading = [
+            "ID", "TIME", "AGE", "REASON", "FILES", "SIZE", "STATE", "PLACE", "KEPT AS", "VOLUMES",
+        ];
         let mut text = match backups.is_empty() {
             true => "The space has no backups that you can use\n".to_owned(),
             false => table(heading, backups.iter().map(row).collect(), colour),

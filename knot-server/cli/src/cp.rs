@@ -82,7 +82,7 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
     let (copying, has_made_directory) = match (CopyPath::parse(&source), CopyPath::parse(&target)) {
         (CopyPath::Local(_), CopyPath::Remote { .. }) if unused => {
             return Err(Failure::usage(
-                "--unused only reads: to change the files, attach or reattach the volume, and copy without --unused",
+                "--unused only reads: to change the files, attach or restore the volume, and copy without --unused",
             ));
         }
         (CopyPath::Local(from), CopyPath::Remote { space, path }) => {

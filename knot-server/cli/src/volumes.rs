@@ -1,7 +1,5 @@
 //! `knot volume`: manages volumes.
 
-mod unused;
-
 use clap::Subcommand;
 use serde_json::json;
 
@@ -11,8 +9,7 @@ use super::failure::Failure;
 use super::progress::Progress;
 use super::text::{Cell, Colour, clean, table};
 use knot_api::{
-    AttachVolume, CreateVolume, Desired, DiscardVolume, EditVolume, Orphan, ReattachVolume, Space,
-    Volume, Volumes, routes,
+    AttachVolume, CreateVolume, Desired, EditVolume, Orphan, Space, Volume, Volumes, routes,
 };
 
 #[derive(Debug, Subcommand)]
@@ -68,25 +65,11 @@ pub(crate) enum Command {
         /// Name or id of the volume
         name: String,
     },
-    /// Give a space the files of an archived or unused volume back, and keep the replaced ones
-    Reattach {
-        /// SPACE:NAME, or the engine id of the archived volume
-        name: String,
-        /// Engine id of the archived volume, if there are several
-        #[arg(long)]
-        engine_id: Option<String>,
-        /// Volume that gets the files of the unused volume NAME; a running space restarts
-        #[arg(long, value_name = "VOLUME", conflicts_with = "engine_id")]
-        to: Option<String>,
-    },
     /// Delete a volume and its content; a running space keeps it until it stops
     #[command(visible_alias = "rm")]
     Delete {
         /// Name, SPACE:NAME, id or engine id of the volume
         name: String,
-        /// Delete only the archived volume with this engine id
-        #[arg(long, value_name = "ENGINE_ID")]
-        archived: Option<String>,
     },
 }
 
@@ -127,25 +110,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             client.send(&routes::DETACH_VOLUME.at([&name]), EMPTY).await?,
             "will be detached as soon as its space is stopped",
         ),
-        Command::Reattach { name, to: Some(to), .. } => {
-            let space = running_space(&client, &name).await;
-            let (response, outcome) = unused::reattach(context, &client, &name, &to, space).await?;
-            return show(context, &response, &outcome);
-        }
-        Command::Reattach { name, engine_id, to: None } => {
-            let request = ReattachVolume { engine_id };
-            (
-                client.send(&routes::REATTACH_VOLUME.at([&name]), Body::Json(&request)).await?,
-                "will use the archived volume from the space's next start on",
-            )
-        }
-        Command::Delete { name, archived: Some(engine_id) } => {
-            let request = DiscardVolume { engine_id };
-            let response =
-                client.send(&routes::DISCARD_VOLUME.at([&name]), Body::Json(&request)).await?;
-            (response, "will be deleted from the archive")
-        }
-        Command::Delete { name, archived: None } => {
+        Command::Delete { name } => {
             let space = running_space(&client, &name).await;
             client.delete(&routes::DELETE_VOLUME.at([&name])).await?;
             if let Some(space) = space {
@@ -158,10 +123,6 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             return context.output.show(&result, |_| format!("{} will be deleted\n", clean(&name)));
         }
     };
-    show(context, &response, outcome)
-}
-
-fn show(context: &Context, response: &ApiResponse<Volume>, outcome: &str) -> Result<(), Failure> {
     context.output.show(&response.raw, |_| {
         format!(
             "{} {} (server {})\n",

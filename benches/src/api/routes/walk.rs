@@ -40,7 +40,7 @@ const KEPT: [(&str, &str); 7] = [
     ("secret", "/secret"),
     ("code", "/code"),
     ("code", "/recovery_codes/0"),
-    ("engine", "/volumes/0/engine_id"),
+    ("aside", "/backups/0/id"),
     ("revision", "/revisions/1/id"),
 ];
 

@@ -36,7 +36,7 @@ const SPACE: Overview = Overview {
         ("Change", &["edit", "parameters", "restart", "rebuild", "copy", "delete", "discard"]),
         ("More time", &["postpone", "extend"]),
         ("Share", &["share", "unshare", "consent", "give", "offers", "accept", "decline"]),
-        ("Servers", &["move", "continue", "recover", "fetch-copy", "restore-copy", "dismiss-copy"]),
+        ("Servers", &["move", "continue", "recover"]),
         ("Review", &["review", "fetch", "take-over"]),
     ],
 };

@@ -23,7 +23,7 @@ pub(crate) struct Restore {
     /// File or directory to put back, such as src/main.rs; files that the backup lacks stay [default: replace all files]
     #[arg(group = "part")]
     path: Option<String>,
-    /// Replace only this volume, and restart the space; can be repeated
+    /// Replace only this volume, and restart the space; OLD=NEW puts files that were set aside into another one; can be repeated
     #[arg(long = "volume", value_name = "NAME", group = "part")]
     volumes: Vec<String>,
     /// Replace only the volumes of this service, and restart the space
@@ -59,12 +59,17 @@ pub(super) async fn run(
     }
     let request = RestoreBackup { name: new, path, volumes, service };
     let target = from.target(routes::RESTORE_BACKUP);
+    let takes_back =
+        request.name.is_none() && request.path.is_none() && is_set(client, &from).await;
     let space: ApiResponse<Space> = match request.name {
         Some(_) => create::space(client, &target, &request, None).await?,
         None => client.transfer(&target, &[], Body::Json(&request)).await?,
     };
-    let (name, undo) =
-        (clean(&space.value.name), undo(client, &from.space, &request).await.unwrap_or_default());
+    let name = clean(&space.value.name);
+    let undo = match takes_back {
+        true => format!("To undo this, restore the replaced files from `knot backup ls {name}`\n"),
+        false => undo(client, &from.space, &request).await.unwrap_or_default(),
+    };
     if let Some(path) = &request.path {
         return context.output.show(&space.raw, |_| format!("Restored {}\n{undo}", clean(path)));
     }
@@ -80,6 +85,13 @@ pub(super) async fn run(
     wait_and_print(context, client, expectation, space, &wait, progress).await
 }
 
+/// Returns whether an id is that of files which were set aside.
+async fn is_set(client: &Client, from: &Backup) -> bool {
+    let list = client.get::<SpaceBackups>(&routes::LIST_BACKUPS.at([&from.space])).await;
+    let all = list.map(|list| list.value.backups).unwrap_or_default();
+    all.iter().any(|one| one.set_aside.is_some() && one.id.starts_with(&from.backup))
+}
+
 /// Returns the line that names the backup with the files from before the restore of a part.
 async fn undo(client: &Client, space: &str, request: &RestoreBackup) -> Option<String> {
     if request.path.is_none() && request.service.is_none() && request.volumes.is_empty() {
@@ -91,14 +103,8 @@ async fn undo(client: &Client, space: &str, request: &RestoreBackup) -> Option<S
     if let Some(path) = &request.path {
         // Nothing was replaced if the path did not exist.
         let before = Backup { space: space.to_owned(), backup: id.clone(), at: None };
-        before
-            .versions(client, path)
-            .await
-            .ok()?
-            .value
-            .versions
-            .first()
-            .filter(|one| one.backup == id)?;
+        let found = before.versions(client, path).await.ok()?.value.versions;
+        found.first().filter(|one| one.backup == id)?;
     }
     Some(format!("To undo this, restore the same with `--backup {}`\n", clean(&short(&id))))
 }

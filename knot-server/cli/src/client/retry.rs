@@ -126,9 +126,10 @@ pub(super) fn may_be_cut_off(request: &Request, failure: &Failure) -> bool {
         // The agent may have received a change before its stream broke.
         "agent_unreachable" => request.method().is_safe(),
         // Servers check this before they write. But a space must not be recovered onto a server that is cut off.
-        "home_unreachable" => [routes::RECOVER_SPACE, routes::RESTORE_COPY].iter().all(|entry| {
-            entry.route.path.rsplit('/').next() != request.url().path().rsplit('/').next()
-        }),
+        "home_unreachable" => {
+            routes::RECOVER_SPACE.route.path.rsplit('/').next()
+                != request.url().path().rsplit('/').next()
+        }
         _ => false,
     }
 }
@@ -164,9 +165,7 @@ mod tests {
         let raw = json!({"type": "about:blank", "title": "No", "status": 409, "code": "home_unreachable", "detail": ""});
         let problem = serde_json::from_value(raw.clone()).unwrap();
         let failure = Failure::refused(&problem, raw, None);
-        for (action, expected) in
-            [("backups", true), ("move", true), ("recover", false), ("restore-copy", false)]
-        {
+        for (action, expected) in [("backups", true), ("move", true), ("recover", false)] {
             let url = format!("https://a/api/v1/spaces/dev/{action}");
             assert_eq!(
                 may_be_cut_off(&Request::new(Method::POST, url.parse().unwrap()), &failure),

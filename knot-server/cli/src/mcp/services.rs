@@ -29,7 +29,8 @@ pub(super) async fn restart(call: &Call<'_>) -> Answer {
         };
     let state = service_of(&space, name).map(|one| one.state);
     let loss = service_of(&space, name).and_then(|one| one.loss.as_deref());
-    Ok(json!({ "service": name, "state": state, "emptied": undoing(&space, name), "loss": loss }))
+    let emptied = undoing(call.client, &space, name).await;
+    Ok(json!({ "service": name, "state": state, "emptied": emptied, "loss": loss }))
 }
 
 fn show(service: &Service) -> Value {

@@ -11,7 +11,7 @@ use super::arguments::{
 use super::services;
 use super::{
     change, change_state, continuation, copy, create, delete, fetch, lifetime, list, open,
-    other_copy, parameters, relocate, repository, review, sharing, show, stop, stops,
+    parameters, relocate, repository, review, sharing, show, stop, stops,
 };
 use crate::context::Context;
 use crate::failure::Failure;
@@ -223,33 +223,6 @@ pub(crate) enum Command {
     },
     /// Recover spaces from their backups after their home was lost; they may still be running there
     Recover(Recover),
-    /// Continue a space that was created twice with the files that its other home has
-    #[command(mut_arg("timeout", transfer_timeout))]
-    RestoreCopy {
-        /// Name or id of the space
-        name: String,
-        /// Server that has the files [default: the only one that has any]
-        #[arg(long, value_name = "SERVER")]
-        from: Option<String>,
-        #[command(flatten)]
-        wait: Wait,
-    },
-    /// Start a new space with the newer work that the old home of a recovered space had
-    #[command(mut_arg("timeout", transfer_timeout))]
-    FetchCopy {
-        /// Name or id of the recovered space, which does not change
-        name: String,
-        /// Name of the new space [default: NAME-old- and four digits of the backup's id]
-        #[arg(long, value_name = "NAME")]
-        new: Option<String>,
-        #[command(flatten)]
-        wait: Wait,
-    },
-    /// Stop showing the files that a space has on other servers; they stay archived
-    DismissCopy {
-        /// Name or id of the space
-        name: String,
-    },
     /// Forward a port on a space's loopback to another space
     Forward {
         /// Name or id of the space
@@ -395,13 +368,6 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         Command::Move(to) => relocate::move_to(context, to).await,
         Command::Continue { change } => continuation::run(context, &change).await,
         Command::Recover(options) => relocate::recover(context, options).await,
-        Command::RestoreCopy { name, from, wait } => {
-            other_copy::restore(context, &name, from, &wait).await
-        }
-        Command::FetchCopy { name, new, wait } => {
-            other_copy::fetch(context, &name, new, &wait).await
-        }
-        Command::DismissCopy { name } => other_copy::dismiss(context, &name).await,
         Command::Ls => list(context).await,
         Command::Show { name } => show(context, &name).await,
         Command::Start { change, with_empty_volumes } => {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use knot_api::{RestartService, Service, ServiceState, Services, Setup, Space, routes};
+use knot_api::{
+    RestartService, Service, ServiceState, Services, Setup, Space, SpaceBackups, routes, short,
+};
 
 use super::arguments::Wait;
 use crate::client::{ApiResponse, Body, Client};
@@ -91,13 +93,12 @@ pub(crate) async fn request_restart(
             let hints = match now {
                 Ok(now)
                     if now.value.generation == before.generation
-                        || (empty_volumes && !undoing(&now.value, service).is_empty()) =>
+                        || (empty_volumes && has_emptied(&now.value, service)) =>
                 {
-                    consequences(&now.value, service)
+                    consequences(client, &now.value, service).await
                 }
                 _ if empty_volumes => vec![format!(
-                    "if a volume was emptied, the `-old-` volume with the highest number has its files, and \
-                     `knot space show {}` says how to get them back",
+                    "if a volume was emptied, `knot backup ls {}` has its files with the reason `emptied`",
                     before.name
                 )],
                 _ => Vec::new(),
@@ -105,7 +106,7 @@ pub(crate) async fn request_restart(
             return Err(hints.iter().fold(failure, |failure, hint| failure.with_hint(&code, hint)));
         }
     };
-    if empty_volumes && undoing(&end.value, service).is_empty() {
+    if empty_volumes && !has_emptied(&end.value, service) {
         return Err(Failure::operation(format!(
             "nothing was emptied: another request has restarted service {service} or its space at the same time; try again"
         )));
@@ -113,23 +114,36 @@ pub(crate) async fn request_restart(
     Ok(end)
 }
 
+fn has_emptied(space: &Space, service: &str) -> bool {
+    service_of(space, service).is_some_and(|one| !one.emptied.is_empty())
+}
+
 /// Returns how to get back the files of each volume that the last restart of a service has emptied.
-pub(crate) fn undoing(space: &Space, service: &str) -> Vec<String> {
-    let (name, emptied) =
-        (&space.name, service_of(space, service).into_iter().flat_map(|one| &one.emptied));
+pub(crate) async fn undoing(client: &Client, space: &Space, service: &str) -> Vec<String> {
+    let Some(own) = service_of(space, service).filter(|one| !one.emptied.is_empty()) else {
+        return Vec::new();
+    };
+    let list = client.get::<SpaceBackups>(&routes::LIST_BACKUPS.at([&space.id])).await;
+    let (name, rows) = (&space.name, list.map(|list| list.value.backups).unwrap_or_default());
     let advice = |(volume, aside): (&String, &String)| {
+        let found = rows.iter().find(|row| {
+            let mut volumes = row.set_aside.iter().flat_map(|set| &set.volumes);
+            volumes.any(|one| one.unused && one.name == *aside)
+        });
+        // A guest sees no such row.
+        let id = found.map_or_else(|| "ID".to_owned(), |row| short(&row.id));
         format!(
-            "{volume} was emptied; to undo that, run `knot volume reattach {name}:{aside} --to {volume}`, \
-             which restarts the whole space and applies any change of its template"
+            "{volume} was emptied; to undo that, run `knot backup restore {name} --backup {id} --volume \
+             {aside}={volume}`, which restarts the whole space and applies any change of its template"
         )
     };
-    emptied.map(advice).collect()
+    own.emptied.iter().map(advice).collect()
 }
 
 /// Returns what the last restart of a service has done to files.
-fn consequences(space: &Space, service: &str) -> Vec<String> {
+async fn consequences(client: &Client, space: &Space, service: &str) -> Vec<String> {
     let loss = service_of(space, service).and_then(|one| one.loss.clone());
-    undoing(space, service).into_iter().chain(loss).collect()
+    undoing(client, space, service).await.into_iter().chain(loss).collect()
 }
 
 /// Restarts a service, and prints the outcome.
@@ -146,6 +160,7 @@ pub(crate) async fn restart(
     let end = request_restart(&client, (name, service), empty_volumes, limit, &progress).await?;
     let elapsed = format_duration(progress.elapsed());
     drop(progress);
+    let effects = consequences(&client, &end.value, service).await;
     context.output.show(&end.raw, |_| {
         let (space, shown) = (&end.value, clean(service));
         let name = clean(&space.name);
@@ -163,8 +178,8 @@ pub(crate) async fn restart(
             text +=
                 "The whole space has restarted, because its own container has the volumes too\n";
         }
-        for advice in consequences(space, service) {
-            text += &format!("{}\n", clean(&advice));
+        for advice in &effects {
+            text += &format!("{}\n", clean(advice));
         }
         text
     })

@@ -248,7 +248,7 @@ fn tables_are_aligned_and_have_no_colours_in_a_pipe() {
 }
 
 #[test]
-fn archived_volumes_are_listed_with_their_cause_and_reattached() {
+fn archived_volumes_are_listed_with_their_cause() {
     let server = TestServer::start(Script::default());
     let (_, output, _) = run(knot(&server, &["volume", "ls"]));
     let archived = output.lines().find(|line| line.contains("archived")).unwrap();
@@ -256,16 +256,6 @@ fn archived_volumes_are_listed_with_their_cause_and_reattached() {
         archived.contains("knot-54") && archived.ends_with("another took its place"),
         "{output}"
     );
-    for which in [&[][..], &["--engine-id", "knot-54"]] {
-        let command = [&["volume", "reattach", "dev:home"], which].concat();
-        let (status, output, errors) = run(knot(&server, &command));
-        assert_eq!((status, errors.as_str()), (0, ""));
-        assert_eq!(
-            output,
-            "home will use the archived volume from the space's next start on (server alpha)\n"
-        );
-    }
-    assert_eq!(run(knot(&server, &["volume", "reattach", "other"])).0, 4);
 }
 
 #[test]

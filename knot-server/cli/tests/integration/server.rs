@@ -147,7 +147,6 @@ fn routes(state: SharedState) -> Router {
             get(super::terminal::serve).delete(async || StatusCode::NO_CONTENT),
         )
         .route("/volumes", get(async || Json(volumes())))
-        .route("/volumes/{name}/reattach", post(reattach))
         .route("/templates/{name}/diff", get(async || Json(difference())))
         .route("/variables/{name}", put(set_variable))
         .route("/groups/{group}/members/{user}", put(async || Json(group())))
@@ -251,16 +250,6 @@ fn volumes() -> Value {
         "id": "55", "name": "home", "space": "dev", "space_id": "11", "path": "/home", "platform": "docker",
         "state": "archived", "engine_id": "knot-54", "server": "alpha", "cause": "another took its place",
     }] })
-}
-
-/// Reattaches the archived volume of the list, with or without its engine id.
-async fn reattach(Path(name): Path<String>, Json(request): Json<Value>) -> Response {
-    let valid_request = [json!({}), json!({ "engine_id": "knot-54" })].contains(&request);
-    let known = name == "dev:home" && valid_request;
-    match known {
-        true => Json(volumes()["volumes"][0].clone()).into_response(),
-        false => problem(StatusCode::NOT_FOUND, "not_found", "there is no such volume"),
-    }
 }
 
 fn ports() -> Value {

@@ -6,7 +6,6 @@ pub mod confined;
 pub mod continuation;
 pub mod duplicate;
 pub mod edit;
-mod former_archives;
 pub mod former_names;
 pub mod former_owners;
 pub mod inside;

@@ -6,6 +6,9 @@ use utoipa::ToSchema;
 /// A copy of a space whose files the space does not use. Its server stops it, and archives the files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OtherCopy {
+    /// The id of its files among the backups of the space. Restore them, or delete them to end this notice.
+    #[serde(default)]
+    pub id: String,
     /// The name of the server that has the files.
     pub server: String,
     /// The identifier of that server.
@@ -42,12 +45,10 @@ impl OtherCopy {
     pub fn new_name(&self, space: &str) -> String {
         format!("{space:.40}-old-{:.4}", self.backup.as_deref().unwrap_or("copy"))
     }
-}
 
-/// The copy whose files a space should continue with.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RestoreCopy {
-    /// The name or identifier of the copy's server. Required if there are several other copies.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub server: Option<String>,
+    /// Returns the command that gets its files. Newer work goes into a new space.
+    pub fn command(&self, space: &str) -> String {
+        let new = self.backup.as_ref().map(|_| format!(" --new {}", self.new_name(space)));
+        format!("knot backup restore {space} --backup {:.12}{}", self.id, new.unwrap_or_default())
+    }
 }

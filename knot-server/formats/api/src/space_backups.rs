@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 /// The backups of a space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SpaceBackups {
-    /// The backups, newest first.
+    /// The backups and the files that were set aside, newest first.
     pub backups: Vec<SpaceBackup>,
     /// Why the space gets no new backups; null if it does.
     pub disabled: Option<String>,
@@ -18,21 +18,23 @@ pub struct SpaceBackups {
     pub failure: Option<String>,
 }
 
-/// One backup of the home directory and the volumes of a space.
+/// One backup of the home directory and the volumes of a space, or one set of files that it has set aside.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SpaceBackup {
-    /// The id, which is also that of restic's snapshot.
+    /// The id. For a backup, it is also that of restic's snapshot.
     pub id: String,
-    /// The name of the restic repository.
+    /// The name of the restic repository; empty for files that were set aside.
     pub repository: String,
     /// The name of the server that keeps the backup; null if it is in the backup store.
     #[serde(default)]
     pub keeper: Option<String>,
-    /// When the backup began.
+    /// When the backup began, or the files were set aside; empty if that is unknown.
     pub time: String,
-    /// What led to it: `changed`, `scheduled`, `requested`, `before-restore`, `stopped`, `deleted` or `archived`.
+    /// What led to it: `changed`, `scheduled`, `requested`, `before-restore`, `stopped`, `deleted` or `archived`. For
+    /// files that were set aside: `restored`, `moved`, `recovered`, `created-twice`, `emptied`, `replaced`, `undeclared`,
+    /// `deleted` or `unknown`.
     pub reason: String,
-    /// The number of files.
+    /// The number of files; 0 for files that were set aside.
     pub files: u64,
     /// The size of all files.
     pub size: u64,
@@ -48,12 +50,73 @@ pub struct SpaceBackup {
     /// Why the caller cannot open the backup now, although the caller may enter the space.
     #[serde(default)]
     pub refusal: Option<String>,
+    /// Whether it has work that a recovery or an undelete has missed, and that the owner has not fetched or dismissed.
+    #[serde(default)]
+    pub newer_work: bool,
+    /// Present if these are no backup, but files that lie on an engine of the server `keeper`.
+    #[serde(default)]
+    pub set_aside: Option<SetAside>,
+}
+
+/// Volumes and a home directory that a space has used together, and no longer uses. They stay until a user removes them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct SetAside {
+    /// The volumes, and the home directory.
+    pub volumes: Vec<AsideVolume>,
+    /// The id of a backup with the same files.
+    pub backup: Option<String>,
+    /// Whether the next start of the space takes some of them back.
+    pub requested: bool,
+}
+
+impl SetAside {
+    /// Returns the names of the volumes, for a table.
+    pub fn names(&self) -> String {
+        Vec::from_iter(self.volumes.iter().map(|one| one.name.as_str())).join(", ")
+    }
+}
+
+/// A volume or a home directory that was set aside.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct AsideVolume {
+    /// The name of the volume, or `home directory`.
+    pub name: String,
+    /// Its name on the engine.
+    pub engine_id: String,
+    /// The size of its files; null until its server has measured that.
+    pub size: Option<u64>,
+    /// The service that has used it last; empty if there is none.
+    pub service: String,
+    /// Whether it is an unused volume, which moves with its space and is in its backups.
+    pub unused: bool,
+    /// The volume that gets its files unless a restore names another one.
+    pub target: Option<String>,
+    /// All volumes that can get its files.
+    pub targets: Vec<String>,
+}
+
+impl AsideVolume {
+    /// Returns whether a volume is its `target`.
+    pub fn suggests(&self, name: &str) -> bool {
+        self.target.as_deref() == Some(name)
+    }
 }
 
 impl SpaceBackup {
     /// Returns the main reason why the backup stays, for a table.
     pub fn kept(&self) -> &str {
         self.kept_as.first().map_or("expiring", String::as_str)
+    }
+
+    /// Returns the size for users.
+    pub fn size_label(&self) -> String {
+        let mut volumes = self.set_aside.iter().flat_map(|set| &set.volumes);
+        match volumes.any(|one| one.size.is_none()) {
+            true => "unknown".to_owned(),
+            false => crate::size(self.size),
+        }
     }
 }
 
@@ -112,7 +175,7 @@ pub struct RestoreBackup {
     /// One file or directory to put back into the running space. Files that the backup lacks stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// The names of the only volumes to replace.
+    /// The names of the only volumes to replace. For files that were set aside, `OLD=NEW` gives them to another volume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
     /// The only service whose volumes are replaced.

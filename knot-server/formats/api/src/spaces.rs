@@ -269,8 +269,8 @@ impl Space {
     /// the request had `files=true`.
     pub fn missing_work(&self) -> Vec<String> {
         let name = &self.name;
-        let fetch = format!("fetch it first with `knot space fetch-copy {name}`");
         let known = self.other_copies.iter().filter(|copy| copy.backup.is_some()).map(|copy| {
+            let fetch = format!("fetch it first with `{}`", copy.command(name));
             let (server, remedy) = (&copy.server, copy.refusal.as_ref().unwrap_or(&fetch));
             format!("the copy on {server} has work that is missing from {name}; {remedy}")
         });

@@ -22,7 +22,7 @@ pub struct Volume {
     /// The platform of the engine that stores it.
     pub platform: String,
     /// Its state: `wanted` (not created yet), `present`, `missing`, `removed`, or `archived` (left
-    /// behind when its space moved or was recovered).
+    /// behind by a move, a recovery or a restore). While its space exists, an archive is among the backups instead.
     pub state: String,
     /// Its name on the engine.
     pub engine_id: String,
@@ -101,26 +101,4 @@ pub struct AttachVolume {
     pub space: String,
     /// The absolute path inside the space.
     pub path: String,
-}
-
-/// An archived or orphaned volume to delete permanently.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct DiscardVolume {
-    /// Its name on the engine.
-    pub engine_id: String,
-}
-
-/// An archived volume that its space should use again.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ReattachVolume {
-    /// Its name on the engine. Optional if there is only one archived volume.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub engine_id: Option<String>,
-}
-
-/// The volume that gets the files of an unused one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ReattachVolumeTo {
-    /// The name of a volume that the same space uses.
-    pub to: String,
 }

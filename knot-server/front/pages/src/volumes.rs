@@ -113,8 +113,6 @@ pub struct VolumeRow {
 pub struct VolumeActions {
     /// Whether the platform can limit the volume's size.
     pub resize: bool,
-    /// Whether the archived volume can replace the space's current one.
-    pub reattach: bool,
     /// Whether the volume can be detached from its space.
     pub detach: bool,
     /// Whether the volume can be deleted.
@@ -257,7 +255,6 @@ fn allowed_actions(
     };
     VolumeActions {
         resize: volume.platform.parse().is_ok_and(Platform::bounds_volumes),
-        reattach: declared && app.replica.get(volume.space).is_some(),
         detach: attached && !declared,
         delete: app.replica.get(volume.space).is_none() || is_unused(app, volume),
         attach,

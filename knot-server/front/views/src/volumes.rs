@@ -99,7 +99,7 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
         {
             ("removed", String::new())
         }
-        // No start creates a dropped volume, so its archives do not make it wanted, unless one is reattached.
+        // No start creates a dropped volume, so its archives do not make it wanted, unless its document leads to one.
         Some(VolumeStatus { engine_id: None, archived, .. })
             if volume.dropped
                 && volume.path.is_empty()
@@ -143,24 +143,24 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
     }
 }
 
-/// Returns the archived volumes that servers have kept for a volume.
+/// Returns the archived volumes that servers have kept for a volume without a space. A space lists them among its backups.
 fn archived(
     app: &App,
     servers: &[Doc<Server>],
     volume: &Doc<model::Volume>,
     shown: &Volume,
 ) -> Vec<Volume> {
+    if app.replica.get(volume.space).is_some() {
+        return Vec::new();
+    }
     let current = expected_engine_id(app, volume);
     let cause = match app.replica.deleted(volume.space) {
         Some(_) => SPACE_DELETED,
-        None => {
-            "archived when its space got a new volume instead; kept until you reattach or \
-             delete it, or delete the space"
-        }
+        None => "archived when its former space got a new volume; kept until you delete the volume",
     };
     let mut rows = Vec::new();
     for (server, status) in records(app, servers, volume.id()) {
-        // After a reattachment, the record may still list the volume that is in use again.
+        // After a restore, the record may still list the volume that is in use again.
         let archived = status.archived.into_iter().filter(|engine_id| *engine_id != current);
         rows.extend(archived.map(|engine_id| Volume {
             state: "archived".to_owned(),

@@ -3,6 +3,7 @@
 //! Rules, views and pages use these facts, and so does the home of a space. Nothing here calls a driver, or knows the
 //! tasks of the home: those are in `knot-reconciler`.
 
+pub mod aside;
 pub mod backups;
 pub mod confinement;
 pub mod current;

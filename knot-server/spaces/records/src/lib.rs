@@ -2,6 +2,7 @@
 //!
 //! A record has one writer and no history, and servers of other releases read it. So a new field needs `#[serde(default)]`.
 
+mod aside;
 mod audience;
 mod backups;
 mod basis;
@@ -16,6 +17,7 @@ mod systems;
 mod volume;
 mod workspace;
 
+pub use aside::{AsideReason, AsideRecord, AsideSet};
 pub use audience::Audience;
 pub use backups::{
     BackupCommands, BackupFailure, BackupProgress, BackupReason, Shortage, Snapshot, SnapshotGaps,

@@ -432,7 +432,7 @@ async fn a_former_owners_newer_work_is_named_to_all_and_offered_to_those_who_may
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn giving_fetching_and_deleting_name_an_old_home_until_it_has_reported() {
+async fn giving_and_deleting_name_an_old_home_until_it_has_reported() {
     const WARNING: &str = "beta may have newer work";
     let (scene, home) = (Scene::start(VOLUME).await, tempfile::tempdir().unwrap());
     let errors = async |command: &str| {
@@ -451,12 +451,10 @@ async fn giving_fetching_and_deleting_name_an_old_home_until_it_has_reported() {
     assert!(!errors("give api bert").await.contains(WARNING));
     scene.leave_beta_behind().await;
     assert_has(scene.tab("anna", "/sharing").await, WARNING);
-    for command in ["give api bert", "fetch-copy api"] {
-        assert_has(errors(command).await, WARNING);
-    }
+    assert_has(errors("give api bert").await, WARNING);
 
     report(ObservedState::Stopped).await;
-    assert_has(errors("fetch-copy api").await, "api has no newer work to fetch: for files");
+    assert!(!errors("give api bert").await.contains(WARNING));
     report(ObservedState::Running).await;
     assert_has(errors("delete api --yes --wait=false").await, WARNING);
 }

@@ -86,10 +86,11 @@ async fn only_the_owners_fetch_ends_the_notice() {
     let record = SpaceBackups { snapshots, ..SpaceBackups::default() };
     server.replica.publish_record(SpaceBackups::subject(space), &record).await.unwrap();
     assert!(listed().await);
+    assert_eq!(anna.get(&format!("{path}/backups")).await.ok()["backups"][0]["newer_work"], true);
 
     anna.post("/spaces/dev/shares", json!({"user": "bert"})).await.ok();
     let fetch = format!("{path}/backups/{id}/restore");
-    bert.post(&format!("{path}/dismiss-copy"), json!({})).await.problem("forbidden");
+    bert.delete(&format!("{path}/backups/{id}")).await.problem("forbidden");
     // The old home may have files that the owner has deleted before the share.
     bert.post(&fetch, json!({"name": "old"})).await.problem("forbidden");
     root.post(&fetch, json!({"name": "old"})).await.ok();

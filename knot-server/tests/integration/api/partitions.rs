@@ -98,5 +98,5 @@ async fn a_copy_that_never_ran_leaves_neither_a_notice_nor_a_conflict() {
     assert_eq!(b.get("/spaces/dev").await.ok()["home"], space["home"]);
     assert_eq!((&space["conflicts"], &space["other_copies"]), (&json!([]), &Value::Null));
     assert_eq!(space["empty_volumes"], false);
-    a.post("/spaces/dev/restore-copy", json!({})).await.problem("not_found");
+    assert_eq!(a.get("/spaces/dev/backups").await.ok()["backups"], json!([]));
 }

@@ -1,10 +1,11 @@
-//! Volumes: creating, attaching, reattaching and deleting them. Records take the place of engines.
+//! Volumes: creating, attaching and deleting them. Records take the place of engines.
 
+mod aside;
 mod old_files;
 
 use knot_core::{
     id::{Author, Id},
-    model::{DesiredState, Placement, Reattach, Space, Volume},
+    model::{Placement, Reattach, Space, Volume},
 };
 use knot_records::{ServerStatus, VolumeStatus};
 use reqwest::{Method, StatusCode};
@@ -124,27 +125,12 @@ async fn a_templates_volume_cannot_be_detached_from_its_space() {
     let detail = rejected["detail"].as_str().unwrap();
     assert!(detail.contains("in use by its space") && !detail.contains("detach"), "{detail}");
     anna.post("/volumes/web:data/detach", json!(null)).await.problem("volume_in_use");
-    // An archived volume is listed and discarded by its engine id.
-    let archived = ["old".to_owned()].into();
-    let status =
-        VolumeStatus { engine_id: Some(id.to_string()), archived, ..VolumeStatus::default() };
-    server.replica.publish_record(id, &status).await.unwrap();
-    let rows = anna.get("/volumes").await.ok()["volumes"].clone();
-    let states: Vec<_> = rows.as_array().unwrap().iter().map(|row| &row["state"]).collect();
-    assert_eq!(states, [&json!("present"), &json!("archived")]);
-    let discard = |engine_id: &str| json!({"engine_id": engine_id});
-    anna.post("/volumes/web:data/discard", discard("other")).await.problem("not_found");
-    anna.post("/volumes/web:data/discard", discard("old")).await.ok();
-    assert!(server.replica.get(id).unwrap().discard.contains("old"));
 
     let next = anna.create_space("next", "rust").await;
     server.replica.delete(space_id, author).await.unwrap();
-    for (action, body) in
-        [("attach", json!({"space": next, "path": "/old"})), ("reattach", json!({}))]
-    {
-        let response = server.root().await.post(&format!("/volumes/{id}/{action}"), body).await;
-        assert!(response.text.contains("belongs to a deleted space"), "{}", response.text);
-    }
+    let attach = json!({"space": next, "path": "/old"});
+    let response = server.root().await.post(&format!("/volumes/{id}/attach"), attach).await;
+    assert!(response.text.contains("belongs to a deleted space"), "{}", response.text);
 }
 
 /// Creates a space of `anna` that has started over and has these archived volumes.
@@ -208,11 +194,11 @@ async fn a_volume_whose_files_another_one_has_is_not_listed_as_removed() {
         Vec::from_iter(list["volumes"].as_array().unwrap().iter().map(|one| one["state"].clone()))
     };
     // The mark hides no files.
-    assert_eq!(states(anna.get("/volumes").await.ok()), ["present", "archived"]);
+    assert_eq!(states(anna.get("/volumes").await.ok()), ["present"]);
     let archived = [Uuid::from_u128(7).to_string()].into();
     let status = VolumeStatus { archived, ..VolumeStatus::default() };
     server.replica.publish_record(id, &status).await.unwrap();
-    assert_eq!(states(anna.get("/volumes").await.ok()), ["archived"]);
+    assert!(states(anna.get("/volumes").await.ok()).is_empty());
 }
 
 #[tokio::test]
@@ -247,107 +233,9 @@ async fn the_volumes_of_a_deleted_space_are_marked() {
         let rows = list["volumes"].as_array().unwrap();
         rows.iter().map(|row| row["cause"] == "its space is deleted").collect()
     };
-    assert_eq!(marks(root.get("/volumes").await.ok()), [false, false]);
+    assert_eq!(marks(root.get("/volumes").await.ok()), [false]);
     server.replica.delete(space, Author::Server(server.replica.me())).await.unwrap();
     assert_eq!(marks(root.get("/volumes").await.ok()), [true, true]);
-}
-
-#[tokio::test]
-async fn a_stopped_space_can_reattach_an_archived_volume() {
-    let (server, anna, bert) = server_with_users().await;
-    let old = Uuid::from_u128(7);
-    // The server must also find volumes that are archived after its first search.
-    anna.post(&format!("/volumes/{old}/reattach"), json!({})).await.problem("not_found");
-    let (space, id) = space_with_archived(&server, &anna, &[old]).await;
-    let just_before = Uuid::from_u128(6);
-    anna.post(&format!("/volumes/{just_before}/reattach"), json!({})).await.problem("not_found");
-    let path = "/volumes/web:data/reattach";
-    bert.post(path, json!({})).await.problem("not_found");
-    bert.post(&format!("/volumes/{old}/reattach"), json!({})).await.problem("not_found");
-    let other = json!({"engine_id": Uuid::from_u128(8)});
-    anna.post(path, other).await.problem("not_found");
-    let rows = anna.get("/volumes").await.ok()["volumes"].clone();
-    assert_eq!((&rows[1]["state"], &rows[1]["engine_id"]), (&json!("archived"), &json!(old)));
-    assert!(rows[1]["cause"].as_str().unwrap().contains("reattach or delete"), "{rows}");
-
-    let set_desired = async |desired| {
-        let edit = server.replica.edit(space, Author::Server(server.replica.me()), move |edit| {
-            edit.set(Space::desired, desired);
-            Ok(())
-        });
-        edit.await.unwrap();
-    };
-    set_desired(DesiredState::Running).await;
-    let rejected = anna.post(path, json!({})).await.problem("volume_in_use");
-    assert!(rejected["detail"].as_str().unwrap().contains("stop the space"), "{rejected}");
-    set_desired(DesiredState::Stopped).await;
-    // The engine id alone identifies the volume.
-    anna.post(&format!("/volumes/{old}/reattach"), json!({})).await.ok();
-    let reattach = server.replica.get(id).unwrap().reattach.unwrap();
-    let volumes_reset_at = server.replica.get(space).unwrap().volumes_reset_at;
-    assert_eq!(reattach, Reattach { engine: old, volumes_reset_at });
-    // The volume belongs to the space again, so it can no longer be discarded.
-    let discard = json!({"engine_id": old});
-    anna.post("/volumes/web:data/discard", discard).await.problem("volume_in_use");
-    let rows = anna.get("/volumes").await.ok()["volumes"].clone();
-    assert!(rows.as_array().unwrap().iter().all(|row| row["state"] != "archived"), "{rows}");
-}
-
-#[tokio::test]
-async fn reattaching_one_of_several_archived_volumes_needs_its_id() {
-    let (server, anna, _) = server_with_users().await;
-    let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));
-    let (_, id) = space_with_archived(&server, &anna, &[first, second]).await;
-    let path = "/volumes/web:data/reattach";
-    let rejected = anna.post(path, json!({})).await.problem("ambiguous_name");
-    assert!(rejected["detail"].as_str().unwrap().contains(&second.to_string()), "{rejected}");
-    // A volume that is being deleted cannot be reattached.
-    anna.post("/volumes/web:data/discard", json!({"engine_id": second})).await.ok();
-    anna.post(path, json!({"engine_id": second})).await.problem("volume_in_use");
-    anna.post(path, json!({"engine_id": first})).await.ok();
-    assert_eq!(server.replica.get(id).unwrap().reattach.unwrap().engine, first);
-    // A volume that a user created is attached, not reattached.
-    anna.post("/volumes", new_volume("cache")).await.ok();
-    anna.post("/volumes/cache/reattach", json!({})).await.problem("volume_in_use");
-}
-
-#[tokio::test]
-async fn a_new_owner_reattaches_only_what_was_archived_since() {
-    for is_undeleted in [false, true] {
-        let (server, anna, bert) = server_with_users().await;
-        let (root, given) = (server.root().await, Uuid::from_u128(7));
-        let (mut space, id) = space_with_archived(&server, &anna, &[given]).await;
-        // A reset has archived the first volume, and anna replaces the second.
-        let reset = server.replica.get(space).unwrap().volumes_reset_at;
-        let (first, second) = (id.uuid(), Volume::engine_id_of(id, reset));
-        anna.post("/volumes/web:data/reattach", json!({})).await.ok();
-        anna.post("/spaces/web/transfer", json!({"user": "bert"})).await.ok();
-        bert.post("/spaces/web/accept", json!({})).await.ok();
-        let status = VolumeStatus { engine_id: Some(given.to_string()), ..VolumeStatus::default() };
-        server.replica.publish_record(id, &status).await.unwrap();
-        if is_undeleted {
-            bert.delete("/spaces/web").await.ok();
-            let undeleted = bert.post("/spaces/web/undelete", json!({})).await.ok();
-            space = undeleted["id"].as_str().unwrap().parse().unwrap();
-        }
-        let edit = server.replica.edit(space, server.author(), move |edit| {
-            edit.set(Space::volumes_reset_at, Placement { term: 2, ..reset });
-            Ok(())
-        });
-        edit.await.unwrap();
-        let archived = [first, second, given].iter().map(Uuid::to_string).collect();
-        let status = VolumeStatus { archived, ..VolumeStatus::default() };
-        let id = Volume::id_of(space, "data");
-        server.replica.publish_record(id, &status).await.unwrap();
-
-        let (path, body) = (format!("/volumes/{id}/reattach"), |id: Uuid| json!({"engine_id": id}));
-        for engine in [first, second] {
-            bert.post(&path, body(engine)).await.problem("forbidden");
-        }
-        bert.post(&path, body(given)).await.ok();
-        bert.post(&format!("/volumes/{id}/discard"), body(first)).await.ok();
-        root.post(&path, body(second)).await.ok();
-    }
 }
 
 #[tokio::test]
@@ -360,45 +248,6 @@ async fn only_admins_see_orphaned_volumes() {
     assert_eq!(anna.get("/volumes").await.ok()["orphans"], json!([]));
     let orphan = json!({"server": "alpha", "platform": "docker", "engine_id": "knot-x-1"});
     assert_eq!(server.root().await.get("/volumes").await.ok()["orphans"], json!([orphan]));
-}
-
-#[tokio::test]
-async fn only_an_unused_volume_takes_the_place_of_one_in_use() {
-    let (server, anna, bert) = server_with_users().await;
-    let (space, data) = space_with_archived(&server, &anna, &[]).await;
-    let (old, me) = (Volume::id_of(space, "old"), server.replica.me());
-    let put = server.replica.put(old, Author::Server(me), move |edit| {
-        edit.set(Volume::name, "old".to_owned());
-        edit.set(Volume::space, space);
-        edit.set(Volume::platform, "docker".to_owned());
-        edit.set(Volume::dropped, true);
-        Ok(())
-    });
-    put.await.unwrap();
-    let (path, to) = (format!("/volumes/{old}/reattach-to"), |name: &str| json!({"to": name}));
-    anna.post(&path, to("data")).await.problem("volume_in_use");
-    let engine_id = Some(Volume::engine_id_of(old, Placement { term: 1, server: me }).to_string());
-    let status = VolumeStatus { engine_id, ..VolumeStatus::default() };
-    server.replica.publish_record(old, &status).await.unwrap();
-
-    bert.post(&path, to("data")).await.problem("not_found");
-    anna.post(&format!("/volumes/{data}/reattach-to"), to("old")).await.problem("volume_in_use");
-    for name in ["old", "", "none"] {
-        anna.post(&path, to(name)).await.problem("invalid_value");
-    }
-    let shown = anna.post(&path, to("web:data")).await.ok();
-    assert_eq!(shown["cause"], "no service uses it");
-    assert_eq!(shown["unused"], true);
-    assert_eq!(server.replica.get(old).unwrap().replaces, "data");
-    assert_eq!(anna.delete("/volumes/web:old").await.status, StatusCode::NO_CONTENT);
-    assert_eq!(server.replica.get(old).unwrap().replaces, "");
-
-    let archive = Uuid::new_v4();
-    let status = VolumeStatus { archived: [archive.to_string()].into(), ..VolumeStatus::default() };
-    server.replica.publish_record(old, &status).await.unwrap();
-    anna.post(&path, to("data")).await.ok();
-    let asked = server.replica.get(old).unwrap();
-    assert_eq!((asked.reattach.unwrap().engine, asked.replaces.as_str()), (archive, "data"));
 }
 
 #[tokio::test]

@@ -11,6 +11,8 @@ use knot_test_support::{
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use crate::recovery::volumes::fixture::set_aside;
+
 /// The number of requests of each user during each partition.
 const STEPS: usize = 8;
 const HEALED: [u8; 3] = [0; 3];
@@ -79,10 +81,9 @@ fn create_on_every_side(office: &Office) -> String {
 /// One copy must keep running, and the files of the two others must be archived.
 fn check_files(office: &Office, id: &str) {
     eventually("two archives", || {
-        let volumes = office.get(0, "/volumes");
-        let archived =
-            volumes["volumes"].as_array()?.iter().filter(|one| one["state"] == "archived");
-        let servers: BTreeSet<_> = archived.map(|volume| volume["server"].to_string()).collect();
+        let archived = set_aside(&office.get(0, &format!("/spaces/{id}/backups")));
+        let servers =
+            BTreeSet::from_iter(archived.iter().map(|one| one["set"]["keeper"].to_string()));
         (servers.len() == 2).then_some(())
     });
     let homes = [0, 1, 2].map(|n| office.get(n, &format!("/spaces/{id}")));

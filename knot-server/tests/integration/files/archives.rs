@@ -5,6 +5,8 @@ use std::{fs, path::PathBuf};
 use knot_test_support::{cluster::TestCluster, wait::eventually};
 use serde_json::{Value, json};
 
+use crate::recovery::volumes::fixture::set_aside;
+
 const TEMPLATE: &str = "name: box\nplatform: local\nvolumes: {a: /a, b: /b, c: /c}\n";
 
 /// Starts two servers that keep volumes for these hours, and a space on the first. It has 2 MiB in its home
@@ -26,8 +28,8 @@ fn start(retentions: [u32; 2]) -> (TestCluster, String) {
 /// Waits for this number of archived volumes in a space, and returns their ids on the engine.
 fn archives(cluster: &TestCluster, space: &str, count: usize) -> Vec<String> {
     eventually("the archives", || {
-        let mut all = cluster.get(1, "/volumes").ok()["volumes"].as_array()?.clone();
-        all.retain(|one| one["state"] == "archived" && one["space_id"] == space);
+        let mut all = set_aside(&cluster.get(1, &format!("/spaces/{space}/backups")).ok());
+        all.retain(|one| one["name"] != "home directory");
         let id = |one: &Value| one["engine_id"].as_str().unwrap().to_owned();
         (all.len() == count).then(|| all.iter().map(id).collect())
     })
@@ -68,7 +70,7 @@ fn archives_count_and_stay_until_the_last_home_ends_the_retention() {
     fs::rename(&away, &pruned).unwrap();
 
     cluster.knot(1, "space delete dev");
-    cluster.knot(1, &format!("volume delete dev:c --archived {}", all[2]));
+    cluster.knot(1, &format!("backup rm dev {}", all[2]));
     eventually("the archive to go", || (!volumes.join(&all[2]).exists()).then_some(()));
 
     // The former home learns of the undelete only together with the end of the old documents.

@@ -40,7 +40,7 @@ fn the_home_directory_and_the_volume_that_an_undelete_has_missed_are_fetched() {
     site.through = 0;
     site.restart(1, |server| set_full(server, false));
     eventually("the notice", || site.space()["other_copies"].as_array().cloned());
-    site.knot("space fetch-copy dev --new other");
+    site.fetch_newer_work();
     assert_eq!(site.shell("other", "cat note data/note"), "new\nnew\n");
 }
 
@@ -61,6 +61,6 @@ fn a_former_home_that_has_missed_the_recovery_and_the_deletion_keeps_the_home_di
     eventually("the notice about both", || {
         site.space()["other_copies"][0]["files"].as_array().filter(|all| all.len() == 2).cloned()
     });
-    site.knot("space fetch-copy dev --new other");
+    site.fetch_newer_work();
     assert_eq!(site.shell("other", "cat note data/note"), "new\nnew\n");
 }

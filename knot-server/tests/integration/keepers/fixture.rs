@@ -87,6 +87,16 @@ impl Keepers {
         self.cluster.space(self.through, "dev?files=true")
     }
 
+    /// Returns the id of the first newer work of `dev`.
+    pub(crate) fn newer_work(&self) -> String {
+        self.space()["other_copies"][0]["id"].as_str().unwrap().to_owned()
+    }
+
+    /// Starts the space `other` with that work.
+    pub(crate) fn fetch_newer_work(&self) {
+        self.knot(&format!("backup restore dev --backup {} --new other", self.newer_work()));
+    }
+
     /// Returns the sentence that says where the files of `dev` are.
     pub(crate) fn files(&self) -> String {
         self.space()["files"]["message"].as_str().unwrap_or_default().to_owned()

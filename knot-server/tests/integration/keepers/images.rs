@@ -32,7 +32,7 @@ fn stop_and_keep(scene: &mut Scene, space: &str) {
         let n = cluster.servers.iter().position(|server| files["keeper"] == server.name)?;
         let listed = cluster.get(n, &format!("/spaces/{space}/backups")).ok();
         // If its list lags, it begins with the last copy of an earlier home.
-        let newest = &listed["backups"][0];
+        let newest = listed["backups"].as_array()?.iter().find(|one| one["set_aside"].is_null())?;
         let is_last = newest["reason"] == "stopped" && newest["keeper"] == files["keeper"];
         (is_last && kept_images(scene, n) >= 2).then_some(n)
     });
@@ -80,7 +80,7 @@ fn a_keeper_holds_the_images_of_a_space_whose_backups_are_in_the_store() {
     scene.knot(&format!("space stop {space}"));
     eventually("the last backup and the images", || {
         let listed = scene.site.cluster.get(0, &format!("/spaces/{space}/backups")).ok();
-        let newest = &listed["backups"][0];
+        let newest = listed["backups"].as_array()?.iter().find(|one| one["set_aside"].is_null())?;
         let is_stored = newest["reason"] == "stopped" && newest["keeper"].is_null();
         (is_stored && kept_images(&scene, 1) >= 2).then_some(())
     });

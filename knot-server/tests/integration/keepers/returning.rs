@@ -19,17 +19,22 @@ fn wait_for_notice(site: &Keepers, server: usize) {
     });
     assert!(copies.len() == 1 && copies[0]["server"] == site.name(server), "{copies:?}");
     let shown = site.knot("space show dev");
-    assert!(shown.contains("knot space fetch-copy dev"), "{shown}");
+    let command = format!("knot backup restore dev --backup {:.12} --new ", site.newer_work());
+    assert!(shown.contains(&command), "{shown}");
+    assert!(site.knot("backup ls dev").contains("newer work"));
 }
 
 fn assert_no_notice(site: &Keepers) {
-    assert_nothing_to_fetch(site, "no newer work");
+    assert_eq!(awaited_work(site), "");
 }
 
-fn assert_nothing_to_fetch(site: &Keepers, why: &str) {
-    let refusal = site.refused("space fetch-copy dev");
-    assert!(refusal.contains(why), "{refusal}");
-    assert_eq!(site.cluster.space(site.through, "dev")["other_copies"], Value::Null);
+/// Checks that there is no newer work to fetch, and returns why some may still appear.
+fn awaited_work(site: &Keepers) -> String {
+    let space = site.space();
+    assert_eq!(space["other_copies"], Value::Null);
+    let files = &space["files"];
+    let why = files["unsaved_archives"].as_str().or(files["awaited_work"].as_str());
+    why.unwrap_or_default().to_owned()
 }
 
 /// Fetches the only newer work.
@@ -42,7 +47,7 @@ fn fetch(site: &Keepers, current: &str, other: &str) {
 fn fetch_one(site: &Keepers, current: &str, other: &str) {
     let generation = || site.cluster.space(site.through, "dev")["generation"].take();
     let before = generation();
-    site.knot("space fetch-copy dev --new other");
+    site.fetch_newer_work();
     assert_eq!(site.shell("other", READ), other.repeat(2));
     assert_eq!(site.shell("dev", READ), current.repeat(2));
     assert_eq!(generation(), before);
@@ -82,7 +87,7 @@ fn both_sides_recover() {
     let lines = |n| format!("{}{}\n", if n == keeper { "before\n" } else { "" }, site.name(n));
     fetch_one(&site, &lines(winner), &lines(loser));
     // The first home is lost, but still a member.
-    assert_nothing_to_fetch(&site, "alpha may have newer work");
+    assert!(awaited_work(&site).contains("alpha may have newer work"));
 }
 
 #[test]
@@ -107,7 +112,7 @@ fn newer_work_is_fetched_after_an_undelete_and_dismissed_after_a_recovery() {
     site.knot("space recover dev --force --to alpha --with-empty-volumes");
     site.cluster.run(1);
     wait_for_notice(&site, 1);
-    site.knot("space dismiss-copy dev");
+    site.knot(&format!("backup rm dev {}", site.newer_work()));
     assert_no_notice(&site);
     let backup = site.wait_for_backup("archived")["id"].as_str().unwrap().to_owned();
     let notes = site.knot(&format!("backup get dev home/notes - --backup {backup}"));

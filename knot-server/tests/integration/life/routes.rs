@@ -128,8 +128,7 @@ const WITHOUT_STEP: [(&str, &[&str]); 11] = [
             "PATCH /volumes/{volume}",
             "POST /volumes/{volume}/*",
             "PUT /spaces/{space}/parameters",
-            "POST /spaces/{space}/dismiss-copy",
-            "POST /spaces/{space}/restore-copy",
+            "DELETE /spaces/{space}/backups/{backup}",
         ],
     ),
 ];

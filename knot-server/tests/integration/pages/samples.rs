@@ -195,11 +195,18 @@ pub(crate) fn every_page() -> Vec<String> {
 
 fn space_backups() -> [String; 4] {
     let text = || HOSTILE.to_owned();
-    let backups = vec![SpaceBackup {
-        problems: vec![text()],
-        refusal: Some(text()),
-        ..SpaceBackup::default()
-    }];
+    let volume =
+        knot_api::AsideVolume { name: text(), targets: vec![text()], ..Default::default() };
+    let files = knot_api::SetAside { volumes: vec![volume], backup: Some(text()), requested: true };
+    let backups = vec![
+        SpaceBackup { problems: vec![text()], refusal: Some(text()), ..SpaceBackup::default() },
+        SpaceBackup {
+            id: "1".to_owned(),
+            keeper: Some(text()),
+            set_aside: Some(files),
+            ..SpaceBackup::default()
+        },
+    ];
     let list = SpaceBackups { backups, failure: Some(text()), ..SpaceBackups::default() };
     let entry = |kind: &str| BackupEntry {
         name: text(),

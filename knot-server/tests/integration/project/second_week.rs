@@ -55,7 +55,7 @@ fn rows_outlast_a_lost_home_and_return_after_their_service_is_renamed() {
     assert!(has_service(&rebuilt, "postgres") && !has_service(&rebuilt, "db"), "{rebuilt}");
     wait_for_orders(&scene, &space, "");
 
-    scene.site.cluster.block_on(page.reattach_as_suggested());
+    scene.site.cluster.block_on(page.restore_as_suggested());
     wait_for_next_start(&scene, &space, &rebuilt);
     wait_for_orders(&scene, &space, ROWS);
     scene.site.cluster.block_on(async move {
@@ -166,16 +166,20 @@ impl Page {
     }
 
     /// Reads what the page says about the old rows, and accepts its suggestion. It knows no volume's name.
-    async fn reattach_as_suggested(&mut self) {
+    async fn restore_as_suggested(&mut self) {
         self.overview().await;
         self.shows("#unused-volumes", "the former files of service db").await;
         let banner = "[...document.querySelectorAll('#unused-volumes .banner')]\
             .find((one) => one.innerText.includes('the former files of service db'))";
-        let suggested = format!("{banner}.querySelector('select').selectedOptions[0].text");
-        self.browser.until(&format!("{suggested}.includes('service postgres')")).await;
         self.screenshot("unused-volume").await;
         let id = self.browser.value(&format!("{banner}.id")).await;
-        self.browser.click(&format!("#{} form:has(select) button", id.as_str().unwrap())).await;
+        let id = id.as_str().unwrap().trim_start_matches("unused-");
+        self.browser.click(&format!("#unused-{id} a")).await;
+        let button = format!("#backup-{id} [data-ask=ask-take-back] button");
+        self.browser.loaded(&button).await;
+        self.screenshot("set-aside").await;
+        self.browser.click(&button).await;
+        self.browser.click("#ask-take-back[open] [value=go]").await;
     }
 
     async fn overview(&mut self) {

@@ -14,6 +14,7 @@ use super::{
     },
     site::Site,
 };
+use crate::recovery::volumes::fixture::set_aside;
 
 /// Adds the service `app` of [`COMPOSE`] to a configuration.
 pub(super) fn with_compose(mut config: Value) -> Value {
@@ -141,7 +142,7 @@ services:
     assert_eq!(shown["service_volumes"], json!(["db-data"]));
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
     assert_eq!(scene.space(&space)["generation"], shown["generation"]);
-    assert_has(emptied, &["knot volume reattach", "restarts the whole space", "are gone in db"]);
+    assert_has(emptied, &["knot backup restore", "restarts the whole space", "are gone in db"]);
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
 }
 
@@ -157,7 +158,7 @@ fn root_sees_the_new_files_of_an_emptied_volume() {
     scene.knot(&format!("space restart {space} --service db --empty-volumes"));
     scene.knot(&format!("backup restore {space}"));
     scene.wait_until_running(&space);
-    scene.knot(&format!("volume reattach {space}:{volume}-old-4 --to {volume}"));
+    take_back(&scene, &space, &format!("{volume}-old-3"), &volume);
     assert_eq!(scene.shell(&space, &format!("cat /.volumes/{volume}/seed")), "later\n");
 }
 
@@ -187,8 +188,7 @@ fn the_home_completes_an_emptying_after_its_crash() {
     request.wait().unwrap();
     scene.site_mut().cluster.run(0);
     scene.wait_until_running(&space);
-    let name = scene.space(&space)["name"].as_str().unwrap().to_owned();
-    let undo = format!("knot volume reattach {name}:{volume}-old-1 --to {volume}");
+    let undo = format!("--volume {volume}-old-1={volume}");
     assert_has(scene.knot(&format!("space show {space}")), &[&undo]);
     let read = format!(
         "cd /.volumes; ls -d {volume}-old-*; cat {volume}-old-1/row; cd {volume}; ls; \
@@ -221,6 +221,16 @@ volumes: {rows: {}}
     (space, volume.trim().to_owned())
 }
 
+/// Gives the volume `to` the newest files that were set aside under the name `old`.
+pub(super) fn take_back(scene: &Scene, space: &str, old: &str, to: &str) {
+    let found = eventually("the set", || {
+        let list = scene.site.cluster.get(0, &format!("/spaces/{space}/backups")).ok();
+        set_aside(&list).into_iter().find(|one| one["name"] == old)
+    });
+    let id = found["set"]["id"].as_str().unwrap();
+    scene.knot(&format!("backup restore {space} --backup {id} --volume {old}={to}"));
+}
+
 /// Empties a volume that the image fills, twice, and gets the first files back. Returns the space and the volume.
 fn empty_under_root(scene: &Scene) -> (String, String) {
     let (space, volume) = space_with_rows(scene);
@@ -230,12 +240,12 @@ fn empty_under_root(scene: &Scene) -> (String, String) {
             "mkdir {round}; head -c 20000000 /dev/urandom > {round}/a; echo 2 > seed"
         ));
         let said = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
-        assert_has(said, &["The whole space has restarted", &format!(":{volume}-old-{number} ")]);
+        assert_has(said, &["The whole space has restarted", &format!(" {volume}-old-{number}=")]);
         assert_eq!(in_volume("ls; cat seed starts"), "seed\nstarts\n1\nstart\n");
         assert_eq!(in_volume("echo new > row; wget -qO- db:5432/row"), "new\n");
     }
 
-    scene.knot(&format!("volume reattach {space}:{volume}-old-1 --to {volume}"));
+    take_back(scene, &space, &format!("{volume}-old-1"), &volume);
     scene.wait_until_running(&space);
     assert_eq!(in_volume("ls; cat seed; wc -c < first/a"), "first\nseed\nstarts\n2\n20000000\n");
     (space, volume)

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{
     scene::{COMPOSE, Scene, assert_has},
-    services::with_compose,
+    services::{take_back, with_compose},
 };
 
 #[test]
@@ -37,11 +37,6 @@ fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
         let read = format!("wget -qO- {service}:8000/rows");
         eventually("the service", || scene.try_shell(&space, &read).ok())
     };
-    let follow_notice = || {
-        let shown = scene.space(&space)["cause"].as_str().unwrap().to_owned();
-        let command = shown.split('`').find(|part| part.starts_with("knot volume reattach"));
-        scene.knot(command.expect(&shown).trim_start_matches("knot "));
-    };
     assert_eq!(rows("db"), "db\n");
 
     scene.write(&space, COMPOSE, compose("postgres"));
@@ -57,24 +52,20 @@ fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
     let local = tempfile::tempdir().unwrap();
     scene.knot(&format!("cp --unused {unused}/rows {}", local.path().display()));
     assert_eq!(std::fs::read_to_string(local.path().join("rows")).unwrap(), "db\n");
-    follow_notice();
+    let cause = scene.space(&space)["cause"].as_str().unwrap().to_owned();
+    let command = cause.split('`').find(|part| part.starts_with("knot backup restore"));
+    let command = command.expect(&cause).trim_start_matches("knot ");
+    scene.knot(command);
     assert_eq!(rows("postgres"), "db\npostgres\n");
     let (_, name) = unused.split_once(":/.volumes/").unwrap();
     let listed = scene.knot("volume ls");
     let is_its_row = |row: &str| row.split_whitespace().take(2).eq([name, space.as_str()]);
     assert!(!listed.lines().any(is_its_row), "{listed}");
-    // The replaced files are now the unused ones.
-    follow_notice();
-    assert_eq!(rows("postgres"), "postgres\npostgres\n");
-
-    // Nothing is left of a replaced volume that was never written.
-    let shown = scene.knot(&format!("space show {space}"));
-    let mut words = shown.split_whitespace();
-    let unused = words.find(|word| word.contains(":image-")).expect(&shown);
-    let listed = scene.knot(&format!("space services {space}"));
-    let spare =
-        listed.split([' ', ',', '\n']).find(|word| word.contains("-spare-")).expect(&listed);
-    scene.knot(&format!("volume reattach {unused} --to {spare}"));
     let shown = scene.knot(&format!("space show {space}"));
     assert!(!shown.contains("no service uses it"), "{shown}");
+
+    // The replaced files are set aside in turn.
+    let (_, target) = command.split_once('=').unwrap();
+    take_back(&scene, &space, target, target);
+    assert_eq!(rows("postgres"), "postgres\npostgres\n");
 }

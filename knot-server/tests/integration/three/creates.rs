@@ -20,6 +20,7 @@ use super::{acknowledgements::knot, docker::containers, nomad::SharedNomad};
 use crate::{
     api::fixture::{Client, fetch},
     e2e::browser::Browser,
+    recovery::volumes::fixture::set_aside,
 };
 
 const LOCAL: &str = "name: box\nplatform: local\nvolumes: {data: /data}\n";
@@ -86,15 +87,16 @@ fn wait_for_files(cluster: &TestCluster, id: &str, home: usize) {
     assert_eq!(knot(cluster, home, "space exec both -- cat note data/note").0, name.repeat(2));
 }
 
-/// Waits until a server names this one as the only other copy, with all its files.
+/// Waits until a server names this one as the only other copy, with all its files. Returns their id.
 #[track_caller]
-fn wait_for_notice(cluster: &TestCluster, n: usize, other: usize) {
+fn wait_for_notice(cluster: &TestCluster, n: usize, other: usize) -> String {
     eventually("the notice about the other copy", || {
         let copies = cluster.space(n, "both")["other_copies"].as_array()?.clone();
         let [copy] = copies.as_slice() else { return None };
         let has_files = copy["files"] == json!(["home directory", "volume data"]);
-        (has_files && copy["server"] == *cluster.servers[other].name).then_some(())
-    });
+        (has_files && copy["server"] == *cluster.servers[other].name)
+            .then(|| copy["id"].as_str().unwrap().to_owned())
+    })
 }
 
 #[test]
@@ -205,22 +207,29 @@ fn one_key_is_accepted_on_both_sides_and_both_copies_run() {
     cluster.heal();
     wait_for_files(&cluster, &id, winner);
     let [lost, won] = [loser, winner].map(|n| &*cluster.servers[n].name);
-    let volumes = eventually("the volumes to follow the space", || {
+    eventually("the volume to follow the space", || {
         let volumes = list(&cluster, 2, "volumes");
         let places: Vec<_> =
             volumes.iter().map(|one| json!([one["state"], one["server"]])).collect();
-        (places == [json!(["present", won]), json!(["archived", lost])]).then_some(volumes)
+        (places == [json!(["present", won])]).then_some(())
     });
-    let volume = format!("volumes/{}/data/note", volumes[1]["engine_id"].as_str().unwrap());
-    for file in [volume, format!("archive/{id}-1/note")] {
-        let file = cluster.servers[loser].data.join(file);
-        assert_eq!(eventually("the archive", || fs::read_to_string(&file).ok()), lost);
+    let copy = wait_for_notice(&cluster, 2, loser);
+    let disks = eventually("the set of the other copy", || {
+        let all = set_aside(&cluster.get(2, "/spaces/both/backups").ok());
+        (all.len() == 2 && all.iter().all(|one| one["set"]["id"] == copy)).then_some(all)
+    });
+    assert_eq!(disks[0]["set"]["reason"], "created-twice");
+    let volume = format!("volumes/{}/data/note", disks[1]["engine_id"].as_str().unwrap());
+    let files =
+        [volume, format!("archive/{id}-1/note")].map(|file| cluster.servers[loser].data.join(file));
+    for file in &files {
+        assert_eq!(eventually("the archive", || fs::read_to_string(file).ok()), lost);
     }
-    wait_for_notice(&cluster, 2, loser);
     let (shown, _) = knot(&cluster, 2, "space show both");
-    assert!(shown.contains(&format!("knot space restore-copy both --from {lost}")), "{shown}");
+    assert!(shown.contains(&format!("knot backup restore both --backup {copy:.12}")), "{shown}");
     assert!(!shown.contains("Conflict"), "{shown}");
-    knot(&cluster, 2, "space dismiss-copy both");
+    knot(&cluster, 2, &format!("backup rm both {copy}"));
+    eventually("the files to go", || files.iter().all(|file| !file.exists()).then_some(()));
     assert_eq!(cluster.space(2, &id)["other_copies"], Value::Null);
 }
 
@@ -235,8 +244,8 @@ fn the_copy_in_which_the_user_worked_loses() {
     work_on(&cluster, winner);
     cluster.heal();
     cluster.wait_until_connected();
-    wait_for_notice(&cluster, 2, loser);
-    knot(&cluster, 2, "space restore-copy both");
+    let copy = wait_for_notice(&cluster, 2, loser);
+    knot(&cluster, 2, &format!("backup restore both --backup {copy}"));
     wait_for_files(&cluster, &id, loser);
 
     // The files that have made way are offered in turn.
@@ -269,8 +278,9 @@ fn a_loser_that_is_down_while_the_partition_heals_archives_and_backs_up_its_file
     cluster.wait_for(2, &id, "observed", "running");
     cluster.kill(loser);
     cluster.heal();
-    wait_for_notice(&cluster, winner, loser);
-    cluster.post(winner, "/spaces/both/restore-copy", json!({})).problem("home_unreachable");
+    let copy = wait_for_notice(&cluster, winner, loser);
+    let restore = format!("/spaces/both/backups/{copy}/restore");
+    cluster.post(winner, &restore, json!({})).problem("upstream_failed");
     // The loser's agent still runs, but no server leads to it.
     assert_eq!(cluster.instances(&id).len(), 2);
     eventually("a command to reach the winner", || {

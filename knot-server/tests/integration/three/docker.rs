@@ -69,9 +69,11 @@ fn shared_engine_dev() {
     assert_ne!(new, old);
     cluster.heal();
     cluster.wait_for(0, &first, "home", "beta");
-    let volumes = cluster.get(1, "/volumes").ok();
-    let volumes = volumes["volumes"].as_array().unwrap();
-    assert!(volumes.iter().all(|volume| volume["state"] != "archived"), "{volumes:?}");
+    let list = cluster.get(1, &format!("/spaces/{first}/backups")).ok();
+    assert!(
+        list["backups"].as_array().unwrap().iter().all(|one| one["set_aside"].is_null()),
+        "{list}"
+    );
     assert_eq!((containers(&first).len(), containers(&second).len()), (1, 1));
     // The new home also deletes what the old one created.
     let volume = volumes.iter().find(|volume| volume["space_id"] == first.as_str()).unwrap();

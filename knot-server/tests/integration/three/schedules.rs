@@ -9,6 +9,8 @@ use knot_test_support::{
     cluster::TestCluster, commands::succeeded, files::path, programs::knot_server, wait::eventually,
 };
 
+use crate::recovery::volumes::fixture::set_aside;
+
 const EMPTY: &str = "empty";
 
 fn single_instance(cluster: &TestCluster, id: &str) -> (String, String) {
@@ -152,10 +154,12 @@ fn an_archived_volume_is_listed_and_can_be_discarded() {
     cluster.post(1, &path, json!({"server": "beta", "volumes": EMPTY})).ok();
     cluster.wait_for(1, &id, "home", "beta");
     cluster.wait_for(1, &id, "observed", "running");
-    let archived =
-        eventually("the archived volume to be listed", || volume_in_state(&cluster, 2, "archived"));
+    let listed = |n: usize| set_aside(&cluster.get(n, "/spaces/dev/backups").ok());
+    let [home, archived]: [Value; 2] =
+        eventually("the set to be listed", || listed(2).try_into().ok());
+    assert_eq!(home["set"]["id"], archived["set"]["id"]);
     assert_eq!(
-        (&archived["server"], &archived["engine_id"]),
+        (&archived["set"]["keeper"], &archived["engine_id"]),
         (&json!("alpha"), &volume["engine_id"])
     );
     let new = eventually("the new volume to be listed", || {
@@ -165,12 +169,13 @@ fn an_archived_volume_is_listed_and_can_be_discarded() {
     let old = volume["engine_id"].as_str().unwrap();
     let archived_file = cluster.servers[0].data.join(format!("volumes/{old}/data/kept"));
     assert!(archived_file.exists());
-    let discard = format!("/volumes/{}/discard", volume["id"].as_str().unwrap());
-    cluster.post(2, &discard, json!({"engine_id": old})).ok();
-    eventually("the archived volume to be deleted", || (!archived_file.exists()).then_some(()));
-    eventually("the archived volume to disappear from the list", || {
-        volume_in_state(&cluster, 1, "archived").is_none().then_some(())
+    let archived_home = cluster.servers[0].data.join(format!("archive/{id}-1"));
+    assert!(archived_home.exists());
+    cluster.knot(2, &format!("backup rm dev {}", archived["set"]["id"].as_str().unwrap()));
+    eventually("the files to be deleted", || {
+        (!archived_file.exists() && !archived_home.exists()).then_some(())
     });
+    eventually("the set to disappear from the list", || listed(1).is_empty().then_some(()));
 }
 
 fn volume_in_state(cluster: &TestCluster, n: usize, state: &str) -> Option<Value> {

@@ -213,6 +213,7 @@ fn open(commit: &str) {
         systems::check_erased_user(&site);
     }
     if has_recipes(commit) {
+        recipes::check_set_aside(&site);
         recipes::check_newer_work(&site);
         recipes::check_undeleted(&site);
         recipes::check_review(&site);

@@ -1,5 +1,6 @@
 //! The rules for the backups of a space: who may request, read and restore them.
 
+pub mod aside;
 mod checkpoint;
 pub mod paths;
 pub mod put_back;
@@ -114,8 +115,8 @@ pub fn why_disabled(app: &App, space: &Doc<Space>) -> Option<String> {
     Coverage::read(&app.replica).template(space).err().map(|why| why.to_string())
 }
 
-/// Restores a backup into its space.
-pub async fn restore(
+/// Restores all files of a backup into its space.
+async fn restore(
     app: &App,
     caller: &Caller,
     key: &str,
@@ -272,16 +273,22 @@ pub fn is_directory(path: &str) -> Problem {
     Problem::new(Code::NotFound, detail)
 }
 
-/// Finds a backup among those of one space. Repositories also have the backups of other users.
+/// Finds a backup among those of one space. Repositories also have the backups of other users. The id of files that were
+/// set aside stands for their backup.
 fn find(app: &App, caller: &Caller, space: &Doc<Space>, key: &str) -> Result<Snapshot, Problem> {
+    if let Some(files) = aside::find(app, caller, space, key)? {
+        aside::check(caller, space, &files)?;
+        let backup = aside::backup_of(app, space, &files);
+        let backup = backup.ok_or_else(|| aside::without_backup(app, space, &files))?;
+        return check_owner(app, caller, space, backup);
+    }
     let mut found = catalogue::of_space(&app.replica, space.id());
     found.retain(|snapshot| snapshot.reference.id.starts_with(key));
     if key == LATEST {
         found.extend(catalogue::latest(&app.replica, space.id()));
     }
     if found.len() > 1 {
-        let detail = format!("several backups begin with `{key}`: use more digits");
-        return Err(Problem::new(Code::AmbiguousName, detail));
+        return Err(ambiguous(key));
     }
     let found = found.pop().ok_or_else(|| {
         let name = &space.name;
@@ -289,6 +296,11 @@ fn find(app: &App, caller: &Caller, space: &Doc<Space>, key: &str) -> Result<Sna
         Problem::new(Code::NotFound, detail)
     });
     check_owner(app, caller, space, found?)
+}
+
+fn ambiguous(key: &str) -> Problem {
+    let detail = format!("several backups begin with `{key}`: use more digits");
+    Problem::new(Code::AmbiguousName, detail)
 }
 
 /// Refuses a backup from before a share or a gift, which can have deleted files. Unless it has newer work, a keeper has

@@ -31,6 +31,7 @@ pub(super) fn show(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Ve
         files.dedup();
         let refusal = caller.and_then(|caller| check_fetch(app, caller, space, &snapshot).err());
         OtherCopy {
+            id: snapshot.reference.id.clone(),
             server: server_name(app, snapshot.files_of.server),
             server_id: snapshot.files_of.server.to_string(),
             files,

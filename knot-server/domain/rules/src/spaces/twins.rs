@@ -12,18 +12,17 @@
 //! If all possible homes share one engine, the create resets nothing, so the volumes follow the
 //! winner. A winner that finds the other copy there raises the term.
 
-use knot_api::{OtherCopy, RestoreCopy};
-use knot_backups::volumes::newer_work::pending;
+use knot_api::OtherCopy;
 use knot_core::{
-    id::ServerId,
-    model::{Placement, Space, Template, Volume},
+    id::{Id, ServerId},
+    model::{Placement, Space, Template, User, Volume},
     replica::{Committed, Doc},
 };
 use knot_engine::Platform;
-use knot_facts::{indexes::volumes_of, servers::share_engine};
+use knot_facts::{aside::id_of_copy, indexes::volumes_of, servers::share_engine};
 use knot_records::{SpaceStatus, VolumeStatus};
 use knot_server_state::{
-    access::{Caller, check_isolation, lookup::find_server, permissions::SpaceAction},
+    access::{Caller, check_isolation, permissions::SpaceAction},
     app::{
         App, Reachability,
         cluster::{server_id, server_name},
@@ -31,7 +30,13 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{change, former_archives, newer_work, place, start::template_deleted, to_change};
+use super::{
+    before_share, change, former_owners, newer_work, place, start::template_deleted, to_change,
+};
+
+/// Minimum length of the part of an id that names a copy. Its files may not be in the list of backups yet, where a shorter
+/// one would be checked against all others.
+const MIN_KEY_LEN: usize = 8;
 
 /// Returns the placement of a new space with an idempotency key, if it needs volumes of its own. It
 /// needs none if every possible home has the same engine: all copies then use the same files.
@@ -44,8 +49,10 @@ pub(super) fn first_placement(app: &App, template: &Template, home: ServerId) ->
 }
 
 /// A copy of a space that has run on a member of the cluster, and whose files the space does not use.
-struct LostCopy {
-    server: ServerId,
+pub(super) struct LostCopy {
+    /// The id of its files among the backups.
+    id: String,
+    pub(super) server: ServerId,
     /// The placement that its volumes are named after.
     placement: Placement,
     /// Descriptions of the files that are left of it.
@@ -67,7 +74,8 @@ fn lost_copies(app: &App, space: &Doc<Space>) -> Vec<LostCopy> {
         volumes.retain(is_kept);
         let home = (status.driver == Platform::Local.as_str()).then(|| "home directory".to_owned());
         let volumes = volumes.iter().map(|volume| format!("volume {}", volume.name));
-        Some(LostCopy { server, placement, files: home.into_iter().chain(volumes).collect() })
+        let id = id_of_copy(space.id(), server, placement);
+        Some(LostCopy { id, server, placement, files: home.into_iter().chain(volumes).collect() })
     };
     space.other_copies().filter_map(lost).collect()
 }
@@ -75,7 +83,8 @@ fn lost_copies(app: &App, space: &Doc<Space>) -> Vec<LostCopy> {
 /// Returns the other copies of a space in the API's form, including those that recoveries have left behind.
 /// Lists and events have no caller.
 pub fn show(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Vec<OtherCopy> {
-    let show = |LostCopy { server, files, .. }| OtherCopy {
+    let show = |LostCopy { id, server, files, .. }| OtherCopy {
+        id,
         server: server_name(app, server),
         server_id: server.to_string(),
         files,
@@ -89,21 +98,32 @@ pub fn show(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Vec<Other
         .collect()
 }
 
-/// Continues a space on the server of another copy, with that copy's files.
-pub async fn restore(
+/// Returns the copy whose id begins with a key.
+pub(super) fn find(app: &App, space: &Doc<Space>, key: &str) -> Option<LostCopy> {
+    let mut all = lost_copies(app, space).into_iter();
+    all.find(|copy| key.len() >= MIN_KEY_LEN && copy.id.starts_with(key))
+}
+
+/// Continues a space on the server of another copy, with that copy's files. `owner` is theirs, if that is known.
+pub(super) async fn restore(
     app: &App,
     caller: &Caller,
     key: &str,
-    RestoreCopy { server }: RestoreCopy,
+    LostCopy { server, placement, files, .. }: LostCopy,
+    owner: Option<Id<User>>,
 ) -> Result<Committed<Space>, Problem> {
     let space = to_change(app, caller, key, SpaceAction::Relocate)?;
     let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
-    let LostCopy { server, placement, .. } = choose(app, &space, server.as_deref())?;
-    former_archives::check_copy(app, caller, &space, placement).await?;
+    before_share::check_old_files(caller, &space)?;
+    former_owners::check_aside(caller, &space, owner)?;
     let name = server_name(app, server);
+    if files.is_empty() {
+        return Err(Problem::new(Code::NotFound, format!("the copy on {name} has left no files")));
+    }
     if app.reachability(server) != Reachability::Reachable {
+        // For `HomeUnreachable`, clients would try the other servers, and move the space to one that is cut off.
         let detail = format!("{name} has the files, but is unreachable: wait until it is back");
-        return Err(Problem::new(Code::HomeUnreachable, detail));
+        return Err(Problem::new(Code::UpstreamFailed, detail));
     }
     place::check_home(app, &server.to_string(), &template)?;
     check_isolation(app, caller, space.template, server)?;
@@ -117,46 +137,4 @@ pub async fn restore(
     let committed = committed.await?;
     tracing::info!(space = %space.id(), %server, by = %caller.user, "other copy restored");
     Ok(committed)
-}
-
-/// Returns the copy with files on the named server, or the only one.
-fn choose(app: &App, space: &Doc<Space>, server: Option<&str>) -> Result<LostCopy, Problem> {
-    let named = server.map(|key| find_server(app, key)).transpose()?;
-    let mut copies = lost_copies(app, space);
-    copies.retain(|copy| {
-        !copy.files.is_empty()
-            && named.as_ref().is_none_or(|one| one.id() == server_id(copy.server))
-    });
-    let name = &space.name;
-    if copies.len() > 1 {
-        let servers: Vec<_> = copies.iter().map(|copy| server_name(app, copy.server)).collect();
-        let detail = format!("{name} has other copies on {}: name one server", servers.join(", "));
-        return Err(Problem::new(Code::AmbiguousName, detail));
-    }
-    if copies.is_empty() && !pending(&app.replica, space).is_empty() {
-        let detail =
-            format!("the other copy of {name} is in a backup: run `knot space fetch-copy {name}`");
-        return Err(Problem::new(Code::NotFound, detail));
-    }
-    copies.pop().ok_or_else(|| {
-        let place = named.map(|server| format!(" on {}", server.name)).unwrap_or_default();
-        let detail =
-            format!("{name} has no other copy with files{place}: see `knot space show {name}`");
-        Problem::new(Code::NotFound, detail)
-    })
-}
-
-/// Ends the notice about the other copies of a space. Their files stay archived.
-pub async fn dismiss(app: &App, caller: &Caller, key: &str) -> Result<Committed<Space>, Problem> {
-    let space = to_change(app, caller, key, SpaceAction::Relocate)?;
-    let (copies, newer) = (lost_copies(app, &space), pending(&app.replica, &space));
-    change(app, caller, &space, move |edit| {
-        for snapshot in &newer {
-            newer_work::settle(edit, snapshot);
-        }
-        for copy in copies {
-            edit.remove_entry(Space::copies, &server_id(copy.server));
-        }
-    })
-    .await
 }

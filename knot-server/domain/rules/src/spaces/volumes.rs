@@ -1,9 +1,7 @@
 //! The rules for volumes. They write what volumes should exist, and the server whose engine stores a
 //! volume acts on it.
 
-mod archived;
 pub mod attach;
-pub mod reattach;
 pub mod unused;
 
 use knot_api::{CreateVolume, EditVolume};
@@ -41,8 +39,8 @@ const ONCE_DROPPED: &str =
     "if the template has dropped it, restart the space first; if the repository has, rebuild it";
 
 /// The end of the message for a key that names no volume.
-const HOW_TO_NAME: &str = "; name a volume of a space as SPACE:NAME or by its engine id, and an archived one with \
-                           `SPACE:NAME --archived ENGINE_ID`";
+const HOW_TO_NAME: &str = "; name a volume of a space as SPACE:NAME or by its engine id, and remove an archived one \
+                           with `knot backup rm SPACE ID`";
 
 /// Returns whether the template of a space has declared the volume.
 pub fn is_declared(volume: &Doc<Volume>) -> bool {
@@ -167,26 +165,26 @@ pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<CausalityTo
     Ok(deleted.token())
 }
 
-/// Deletes an archived volume, by its name on the engine.
-pub async fn discard(
+/// Deletes an archived volume of the deleted space with this name or id, by its name on the engine. Returns `None` if the
+/// caller sees no such archive.
+pub(super) async fn discard_retained(
     app: &App,
     caller: &Caller,
     key: &str,
-    engine_id: String,
-) -> Result<Committed<Volume>, Problem> {
-    let of_deleted = archived::of_deleted_space(app, key, &engine_id);
-    let of_deleted = of_deleted.and_then(|id| find(app, caller, &id.to_string()).ok());
-    let volume = of_deleted.map_or_else(|| find(app, caller, key), Ok)?;
-    names::check_certain("volume", key)?;
-    let servers = app.replica.list::<Server>();
-    let mut records = records(app, &servers, volume.id());
-    if !records.any(|(_, status)| status.archived.contains(&engine_id)) {
-        return Err(Problem::not_found("archived volume", &engine_id));
-    }
-    if expected_engine_id(app, &volume) == engine_id {
-        return Err(in_use(format!("{engine_id} is in use by its space again")));
-    }
-    change(app, caller, &volume, move |edit| edit.insert(Volume::discard, &engine_id)).await
+    engine_id: &str,
+) -> Result<Option<CausalityToken>, Problem> {
+    let has_it = |volume: &Doc<Volume>| {
+        let all = app.replica.all_records::<VolumeStatus>(volume.id());
+        all.iter().any(|(_, status)| status.archived.contains(engine_id))
+            && expected_engine_id(app, volume) != engine_id
+    };
+    let found = retained(app, caller, key).into_iter().find(has_it);
+    let Some(volume) = found.filter(|volume| may_change(app, caller, volume)) else {
+        return Ok(None);
+    };
+    let name = engine_id.to_owned();
+    let discard = change(app, caller, &volume, move |edit| edit.insert(Volume::discard, &name));
+    Ok(Some(discard.await?.token()))
 }
 
 async fn change(
@@ -219,7 +217,9 @@ fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Volume>, Problem> {
     } else if let Some((space, name)) = key.split_once(':') {
         match lookup.find_for(caller, space, SpaceAction::Volumes) {
             Ok(space) => Vec::from_iter(app.replica.get(Volume::id_of(space.id(), name))),
-            Err(problem) if problem.code == Code::NotFound => retained(app, caller, space, name),
+            Err(problem) if problem.code == Code::NotFound => {
+                retained(app, caller, space).into_iter().filter(|one| one.name == name).collect()
+            }
             Err(problem) => return Err(problem),
         }
     } else {
@@ -265,15 +265,14 @@ fn with_engine_id(app: &App, caller: &Caller, engine: Uuid) -> Vec<Doc<Volume>> 
     volumes
 }
 
-/// Returns the visible volumes with a name, among those of the deleted spaces with this name or id.
-fn retained(app: &App, caller: &Caller, key: &str, name: &str) -> Vec<Doc<Volume>> {
+/// Returns the visible volumes of the deleted spaces with this name or id.
+fn retained(app: &App, caller: &Caller, key: &str) -> Vec<Doc<Volume>> {
     let (mut volumes, typed) = (visible(app, caller), TypedName::read(&app.replica, key));
     volumes.retain(|volume| {
-        volume.name == name
-            && app.replica.deleted(volume.space).is_some_and(|space| {
-                space.id().to_string() == key
-                    || (space.name == typed.name && typed.allows(space.owner()))
-            })
+        app.replica.deleted(volume.space).is_some_and(|space| {
+            space.id().to_string() == key
+                || (space.name == typed.name && typed.allows(space.owner()))
+        })
     });
     volumes
 }

@@ -56,10 +56,9 @@ routes! {
             logged_as(LIST_BACKUP_FILES.route);
         DOWNLOAD_BACKUP_ARCHIVE = Get "/spaces/{space}/backups/{backup}/archive",
             logged_as(LIST_BACKUP_FILES.route);
-        RESTORE_COPY = Post "/spaces/{space}/restore-copy",
-            action("restore-copy", "restore the other copy of space {space} of {owner}");
-        DISMISS_COPY = Post "/spaces/{space}/dismiss-copy",
-            action("dismiss-copy", "dismiss the other copy of space {space} of {owner}");
+        DELETE_BACKUP = Delete "/spaces/{space}/backups/{backup}",
+            action("delete-backup", "delete the earlier files {backup} of space {space} of {owner}"),
+            describe(&[("backup", "The id of files that were set aside, or of newer work. For a deleted space, the engine id of an archived volume.")]);
         GET_LOGS = Get "/spaces/{space}/logs", for_confined();
         GET_SERVICE_LOGS = Get "/spaces/{space}/services/{service}/logs", for_confined();
         GET_AGENT_COMMAND = Get "/spaces/{space}/agent-command";

@@ -15,7 +15,6 @@ mod review;
 mod select;
 mod services;
 mod stops;
-mod twins;
 
 use axum::{
     extract::State,
@@ -54,7 +53,7 @@ use utoipa::IntoParams;
 use crate::api::endpoint::handlers;
 
 handlers! {
-    mod backups, twins, diagnostics, edit, lifetime, parameters, recover, rehome, resolve, review, services, stops;
+    mod backups, diagnostics, edit, lifetime, parameters, recover, rehome, resolve, review, services, stops;
 
     /// Lists the spaces that the caller may see.
     LIST_SPACES => list { responses((status = 200, body = Spaces)) }

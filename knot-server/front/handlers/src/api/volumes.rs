@@ -1,10 +1,9 @@
 //! Volumes: storage that outlives stops of its space.
 
 mod attach;
-mod reattach;
 
 use axum::{Json, extract::State, http::StatusCode, response::Response};
-use knot_api::{CreateVolume, DiscardVolume, EditVolume, Volume, Volumes};
+use knot_api::{CreateVolume, EditVolume, Volume, Volumes};
 use knot_core::{
     model::{self, Server},
     replica::Committed,
@@ -25,7 +24,7 @@ use knot_server_views::volumes::{all, orphans, recent_changes, show, table::List
 use crate::api::endpoint::handlers;
 
 handlers! {
-    mod attach, reattach;
+    mod attach;
 
     /// Lists the caller's volumes, and those of spaces that the caller may see.
     LIST_VOLUMES => list { responses((status = 200, body = Volumes)) }
@@ -43,12 +42,6 @@ handlers! {
     ///
     /// A running space keeps the files until it stops. New backups leave them out.
     DELETE_VOLUME => delete { responses((status = 204)) }
-
-    /// Deletes an archived volume, which was left behind when its space moved or was recovered.
-    DISCARD_VOLUME => discard {
-        request_body = DiscardVolume,
-        responses((status = 200, body = Volume)),
-    }
 }
 
 type VolumeResult = Result<WithToken<(StatusCode, Json<Volume>)>, Problem>;
@@ -99,16 +92,6 @@ async fn delete(
 ) -> Result<WithToken<StatusCode>, Problem> {
     let token = volumes::delete(&app, &caller, &key).await?;
     Ok(caller.answer(StatusCode::NO_CONTENT, &token))
-}
-
-async fn discard(
-    State(app): State<App>,
-    caller: Caller,
-    PathParam(key): PathParam,
-    Body(DiscardVolume { engine_id }): Body<DiscardVolume>,
-) -> VolumeResult {
-    let committed = volumes::discard(&app, &caller, &key, engine_id).await?;
-    respond(&app, &caller, StatusCode::OK, &committed)
 }
 
 fn respond(

@@ -5,9 +5,13 @@
 use std::collections::BTreeSet;
 
 use knot_api::Observed;
-use knot_core::{agent::workspace::digest, model::Space, replica::Doc};
+use knot_core::{
+    agent::workspace::digest,
+    model::{Space, Tree},
+    replica::Doc,
+};
 use knot_input::repository::{Address, Url};
-use knot_records::{CauseKind, Remedy, SpaceNotice, SpaceStatus};
+use knot_records::{CauseKind, NoticeTopic, Remedy, SpaceNotice, SpaceStatus};
 use knot_server_http::html::in_query;
 use knot_server_rules::secrets::{TokenSlot, token_slot};
 use knot_server_state::{
@@ -27,6 +31,8 @@ pub(super) struct Circumstances {
     may_edit_template: bool,
     may_edit_parameters: bool,
     may_empty_volumes: bool,
+    /// The trees of the unused volumes. They have banners of their own.
+    unused: Vec<String>,
     /// Where a token for the repository goes. `None` unless the user can supply one, and correct the address.
     token: Option<TokenSlot>,
 }
@@ -39,8 +45,10 @@ impl Circumstances {
         // A confined space gets only the secrets that its token lists.
         let is_own = space.owner() == caller.user && space.confined_to.is_none();
         let url = space.repository.as_ref().and_then(|one| Url::parse(&one.url).ok());
+        let old = knot_facts::volumes::old_files(&app.replica, space).into_iter();
         Self {
             status: status.unwrap_or_default(),
+            unused: old.map(|name| Tree::Volume(name).to_string()).collect(),
             may_edit_template: permissions::may_write_templates(caller),
             may_edit_parameters: may(SpaceAction::Parameters)
                 && template.is_some_and(|template| !template.parameters.is_empty()),
@@ -164,7 +172,11 @@ impl Banners<'_> {
         }
         for notice in self.notices() {
             let (message, remedy) = (&notice.message, Remedy::of_notice(notice.topic));
-            if take(&mut rest, message) || (space.has_failed() && space.shows_cause(message)) {
+            let is_news =
+                take(&mut rest, message) || (space.has_failed() && space.shows_cause(message));
+            let has_banner = notice.topic == NoticeTopic::VolumeHidden
+                && self.known.unused.contains(&notice.subject);
+            if is_news && !has_banner {
                 all.push(self.banner("warning", message, remedy, &notice.subject));
             }
         }

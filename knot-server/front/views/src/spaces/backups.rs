@@ -1,11 +1,12 @@
 //! The backups of a space.
 
+pub mod aside;
 pub mod files;
 
 use knot_api::{SpaceBackup, SpaceBackups, counted, size};
 use knot_backups::{
     keepers::keeper_of,
-    volumes::{catalogue, retention::why_kept},
+    volumes::{catalogue, newer_work::pending, retention::why_kept},
 };
 use knot_core::{model, replica::Doc};
 use knot_facts::{backups::backlog, setbacks};
@@ -27,7 +28,10 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
     // Problems contain the names of files, and the output of commands.
     let may_enter = permissions::may(caller, space, SpaceAction::Enter);
     let reasons = why_kept(&app.replica, space.id());
+    let work = pending(&app.replica, space);
     let backup = |snapshot: Snapshot| SpaceBackup {
+        newer_work: work.iter().any(|one| one.reference == snapshot.reference),
+        set_aside: None,
         problems: match may_enter && !is_withheld(&app.replica, Some(caller), space, &snapshot) {
             true => {
                 let damage = snapshot.damaged.then(|| DAMAGED.to_owned());
@@ -69,8 +73,14 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
     let is_awaited = requested || progress.is_some();
     let mut snapshots = catalogue::of_space(replica, space.id());
     snapshots.retain(|one| !is_hidden(caller, space, one));
+    let mut rows = Vec::from_iter(snapshots.into_iter().map(backup));
+    // Clocks do not decide the order of backups, so sorting could change it.
+    for set in aside::all(app, caller, space) {
+        let place = rows.iter().position(|one| one.time < set.time).unwrap_or(rows.len());
+        rows.insert(place, set);
+    }
     SpaceBackups {
-        backups: snapshots.into_iter().map(backup).collect(),
+        backups: rows,
         disabled,
         requested,
         progress: setbacks::of(replica, space.id()).filter(|_| is_awaited).or(progress),

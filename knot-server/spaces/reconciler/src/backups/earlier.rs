@@ -12,11 +12,12 @@ use knot_facts::{
     },
     failure::Failure,
 };
+use knot_records::AsideRecord;
 
 use super::record::{self, Event};
 use crate::{
     context::Context,
-    files::{Archived, origins::Origins},
+    files::{Archived, origins},
 };
 
 /// Queues each set that has an archive which no later id has listed. A set grows as its volumes pass to the space.
@@ -79,7 +80,7 @@ fn unsaved(context: &Context, id: Id<Space>) -> Vec<ArchiveSet> {
 
 /// Returns the archives with the last files of a deleted space, if any of them got no backup under its id.
 fn last_files(context: &Context, id: Id<Space>) -> (Generation, Vec<String>) {
-    let Origins { terms, mut left } = Origins::read(context, id);
+    let AsideRecord { terms, mut left, .. } = origins::read(context, id);
     let (last, prefix) = (last_use(&crate::record::read(context, id)), id.uuid().to_string());
     // The home directory may have a backup of its own. But a notice names one backup, which must have all files.
     if !left.is_empty() && !left.iter().any(|name| name.starts_with(&prefix)) {

@@ -4,7 +4,7 @@
 //! No backup begins until that helper is gone, and one that has begun is given up. So each snapshot is one moment, and
 //! a home that dies finds the debt in its record.
 //!
-//! Users also reattach, attach, detach and delete volumes, through any server. The home finds that in their documents.
+//! Users also attach, detach and delete volumes, through any server. The home finds that in their documents.
 
 use std::{collections::BTreeSet, time::Duration};
 

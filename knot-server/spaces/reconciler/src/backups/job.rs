@@ -188,6 +188,12 @@ impl Backup<'_> {
             .then(|| std::mem::take(&mut *self.tally.listings.lock()));
         let added = snapshot.as_ref().map_or(0, |snapshot| snapshot.added);
         let has_arrived = snapshot.is_some() && cause.is_none();
+        if let (Some(one), Some((_, names))) = (&snapshot, self.facts.record.queued.first())
+            && has_arrived
+            && reason == BackupReason::Archived
+        {
+            files::origins::note_backup(self.context, space, names, &one.reference).await?;
+        }
         let attempt = Attempt {
             reason,
             began: self.began,

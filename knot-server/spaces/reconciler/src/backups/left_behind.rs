@@ -13,13 +13,13 @@ use knot_facts::{
     backups::{coverage::Coverage, due::Facts},
     failure::Failure,
 };
-use knot_records::{BackupReason, Snapshot};
+use knot_records::{AsideRecord, BackupReason, Snapshot};
 use tokio::time::timeout;
 
 use super::earlier;
 use crate::{
     context::Context,
-    files::{self, Archived, origins::Origins},
+    files::{self, Archived, origins},
     migrations::origins::guess,
 };
 
@@ -36,12 +36,12 @@ pub(super) fn names(
     if facts.space.recovery_after(Placement { term: last.term, server: context.me }).is_none() {
         return Vec::new();
     }
-    let (origins, mut by_tree) = (Origins::read(context, facts.id), BTreeMap::<_, Vec<_>>::new());
+    let (record, mut by_tree) = (origins::read(context, facts.id), BTreeMap::<_, Vec<_>>::new());
     for one in archives {
         by_tree.entry(&one.tree).or_default().push(one.name.as_str());
     }
     let used = by_tree.into_iter().filter_map(|(tree, all)| {
-        used_in(&origins, last.term, &all, guess(context, facts, last, tree, &all))
+        used_in(&record, last.term, &all, guess(context, facts, last, tree, &all))
     });
     let mut names = Vec::from_iter(used.map(str::to_owned));
     names.sort();
@@ -51,7 +51,7 @@ pub(super) fn names(
 /// Returns the archive that was used last in a term, among `all` those of a tree. The `guess` counts only if it has no
 /// recorded origin.
 fn used_in<'a>(
-    Origins { terms, .. }: &'a Origins,
+    AsideRecord { terms, .. }: &'a AsideRecord,
     term: u64,
     all: &[&str],
     guess: Option<&'a str>,
@@ -112,7 +112,7 @@ async fn recovery_of_archives(
     let ((last, queued), origin) = (entry, earlier.as_ref().unwrap_or(facts));
     let Facts { id, space, status, .. } = origin;
     let recovery = space.recovery_after(used).cloned();
-    if Origins::read(context, *id).left.iter().any(|name| queued.contains(name)) {
+    if origins::read(context, *id).left.iter().any(|name| queued.contains(name)) {
         return Ok(recovery.or_else(|| newer_work::replacement(&context.replica, *id, used)));
     }
     let Some(fill) = recovery else { return Ok(None) };
@@ -137,8 +137,8 @@ mod tests {
     fn a_recorded_origin_beats_a_guess() {
         let terms = [("a", 1), ("b", 3), ("c", 3), ("other tree", 3)];
         let terms = terms.map(|(name, term)| (name.to_owned(), term)).into();
-        let origins = Origins { terms, ..Origins::default() };
-        let used = |term, guess| used_in(&origins, term, &["a", "b", "c", "old"], Some(guess));
+        let record = AsideRecord { terms, ..AsideRecord::default() };
+        let used = |term, guess| used_in(&record, term, &["a", "b", "c", "old"], Some(guess));
         assert_eq!([used(1, "old"), used(3, "b")], [Some("a"), Some("c")]);
         assert_eq!([used(2, "old"), used(2, "a")], [Some("old"), None]);
     }

@@ -203,7 +203,7 @@ async fn apply_documents(
             // Each change converts the record.
             change(context, id, |_| ()).await?;
         }
-        if volume.reattach.is_some() {
+        if volume.reattach.is_some() || !status(context, id).archived.is_empty() {
             aside::release(context, id).await?;
         }
         discard(context, &volume, spec.id, &**driver).await?;
@@ -243,9 +243,12 @@ async fn apply_documents(
                 Err(error) => fail(context, id, &error).await?,
             }
         } else if !there && known.archived.contains(&engine) {
-            // An archived volume was reattached. The space uses it from its next start on.
+            // The document leads to an archive again. The space uses that from its next start on.
             let seen = context.engines.instances_of(volume.space.uuid(), Some(platform));
-            if listed != Some(false) && seen.is_some_and(|seen| seen.is_empty()) {
+            // A start may have exchanged the files since the documents were listed.
+            let is_current =
+                context.replica.get(id).is_some_and(|now| now.reattach == volume.reattach);
+            if is_current && listed != Some(false) && seen.is_some_and(|seen| seen.is_empty()) {
                 record_volume(context, id, &spec).await?;
             }
         } else if there && spec.size.is_some() && known.size != spec.size {
@@ -364,10 +367,15 @@ async fn change(
         return Ok(());
     }
     // First, so that no crash leaves an archive without its origin.
-    if let Some(name) = before.engine_id.filter(|name| now.archived.contains(name))
+    if before.engine_id != now.engine_id
         && let Some(volume) = context.replica.get(id).filter(|one| !one.space.uuid().is_nil())
     {
-        origins::note(context, volume.space, &name).await?;
+        if let Some(name) = before.engine_id.filter(|name| now.archived.contains(name)) {
+            origins::note(context, volume.space, &name).await?;
+        }
+        if let Some(name) = &now.engine_id {
+            origins::note_use(context, volume.space, name).await?;
+        }
     }
     context.replica.publish_record(id, &now).await
 }

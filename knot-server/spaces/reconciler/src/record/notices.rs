@@ -154,19 +154,24 @@ pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
 
-/// Like [`volume_hidden`], if the files may belong in the volume `successor`.
-pub(crate) fn volume_replaced(space: &str, name: &str, successor: &str) -> SpaceNotice {
+/// Like [`volume_hidden`], if the files may belong in the volume `successor`. `set` is the id for their restore.
+pub(crate) fn volume_replaced(space: &str, set: &str, name: &str, successor: &str) -> SpaceNotice {
     let message = format!(
         "the volume {name} is kept, but no service uses it: to use it instead, run \
-         `knot volume reattach {space}:{name} --to {successor}` (restarts the space), or else run \
+         `knot backup restore {space} --backup {set} --volume {name}={successor}` (restarts the space), or else run \
          `knot cp --unused -r {space}:/.volumes/{name} .` or `knot volume delete {space}:{name}`"
     );
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
 
 /// Like [`volume_replaced`], if only the owner can tell whether the files belong in one of `choices`.
-pub(crate) fn volume_displaced(space: &str, name: &str, choices: &[&str]) -> SpaceNotice {
-    let mut notice = volume_replaced(space, name, "VOLUME");
+pub(crate) fn volume_displaced(
+    space: &str,
+    set: &str,
+    name: &str,
+    choices: &[&str],
+) -> SpaceNotice {
+    let mut notice = volume_replaced(space, set, name, "VOLUME");
     notice.message += &format!(", where VOLUME is {}", choices.join(" or "));
     notice
 }

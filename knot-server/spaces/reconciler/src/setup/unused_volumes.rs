@@ -82,11 +82,12 @@ impl Setup<'_> {
             if let Some(heir) = heir {
                 volumes::note_successor(context, volume.id(), heir).await?;
             }
+            let set = volumes::aside::set_of(context, space, name);
             all.push(match heir.unwrap_or(&volume.successor) {
                 heir if template.volumes.contains_key(heir) => {
-                    notices::volume_replaced(&space.name, name, heir)
+                    notices::volume_replaced(&space.name, &set, name, heir)
                 }
-                _ => without_successor(&space.name, name, &choices),
+                _ => without_successor(&space.name, &set, name, &choices),
             });
             if volume.platform == template.platform {
                 let path = format!("{OTHER_VOLUMES}/{name}");
@@ -151,11 +152,11 @@ fn uses(services: &[Wanted]) -> Vec<Use<'_>> {
 }
 
 /// Returns the notice for an unused volume without a known successor. `choices` are the volumes of services.
-fn without_successor(space: &str, name: &str, choices: &[&str]) -> SpaceNotice {
+fn without_successor(space: &str, set: &str, name: &str, choices: &[&str]) -> SpaceNotice {
     match choices {
         [] => notices::volume_hidden(space, name),
-        [only] => notices::volume_replaced(space, name, only),
-        some => notices::volume_displaced(space, name, some),
+        [only] => notices::volume_replaced(space, set, name, only),
+        some => notices::volume_displaced(space, set, name, some),
     }
 }
 
@@ -213,9 +214,9 @@ mod tests {
 
     #[test]
     fn a_notice_offers_only_places_that_exist() {
-        let text = |choices: &[&str]| without_successor("shop", "old", choices).message;
-        assert!(!text(&[]).contains("--to"));
-        assert!(text(&["db"]).contains("--to db`") && !text(&["db"]).contains("VOLUME"));
+        let text = |choices: &[&str]| without_successor("shop", "12", "old", choices).message;
+        assert!(!text(&[]).contains("--volume"));
+        assert!(text(&["db"]).contains("--volume old=db`") && !text(&["db"]).contains("VOLUME"));
         assert!(text(&["db", "mail"]).ends_with("where VOLUME is db or mail"));
     }
 

@@ -1,11 +1,15 @@
-//! A home knows which of its archives have the last files of a space.
+//! A home knows which of its archives have the last files of a space, and takes back what it has set aside.
 
 use std::time::Duration;
 
-use knot_facts::volumes::engine_id;
-use knot_records::BackupReason;
+use knot_core::{id::Id, model::ObservedState};
+use knot_facts::{aside::Aside, volumes::engine_id};
+use knot_records::{AsideReason, BackupReason};
+use uuid::Uuid;
 
 use crate::{
+    faults::{Call, Fault},
+    oracle::Files,
     user::files,
     world::{World, play},
 };
@@ -85,5 +89,101 @@ fn a_restore_after_an_undelete_backs_up_only_the_files_that_it_replaces() {
             archived.push(world.read(one).await.unwrap());
         }
         assert_eq!(archived, ["second", "first"].map(|text| files(&[("work", text)])));
+    });
+}
+
+/// Waits until the space has exactly one set, and that has this reason.
+async fn only_set(world: &mut World, reason: AsideReason) -> Aside {
+    let find = |world: &World| {
+        let mut all = world.sets();
+        all.pop().filter(|one| all.is_empty() && one.set.reason == reason)
+    };
+    world.until("the set", find).await
+}
+
+/// Leaves the space running with `draft` in the volume `other`, and `thesis` in the unused volume `data`.
+async fn rename_volume(world: &mut World) {
+    world.start().await;
+    world.write("work", "thesis");
+    world.oracle.lock().chosen(world.space.uuid(), Files::new());
+    world.declare(&[("other", "/data")]).await;
+    world.restart_space().await;
+    world.write("work", "draft");
+}
+
+#[test]
+fn a_set_is_taken_back_once_and_that_is_undone_wherever_its_home_is_killed() {
+    for (call, fault) in [(Call::Stop, Fault::KillsAfter), (Call::Start, Fault::KillsBefore)] {
+        play(12, async |world| {
+            rename_volume(world).await;
+            let directory = world.mounts().unwrap().remove("/data").unwrap();
+            for (reason, content) in
+                [(AsideReason::Undeclared, "thesis"), (AsideReason::Replaced, "draft")]
+            {
+                let (set, before) = (only_set(world, reason).await, world.status().generation);
+                world.oracle.lock().chosen(world.space.uuid(), files(&[("work", content)]));
+                world.inject(0, call, 0, fault);
+                world.request_disk("other", &set).await;
+                world.request_restart().await;
+                let runs_again = |world: &World| {
+                    let status = world.status();
+                    status.generation > before && status.state == ObservedState::Running
+                };
+                world.until("the restart", |world| runs_again(world).then_some(())).await;
+                world.assert_files(&[("work", content)]);
+            }
+            // No file was copied, and none is lost.
+            assert_eq!(world.mounts().unwrap().remove("/data").unwrap(), directory);
+            assert_eq!(only_set(world, AsideReason::Replaced).await.disks.len(), 1);
+            assert_eq!(world.volumes(0).len(), 2);
+            assert!(!world.notice().contains("no service uses it"), "{}", world.notice());
+        });
+    }
+}
+
+#[test]
+fn a_request_for_a_set_ends_if_it_has_missed_a_share() {
+    play(12, async |world| {
+        rename_volume(world).await;
+        world.stop().await;
+        let set = only_set(world, AsideReason::Undeclared).await;
+        world.request_disk("other", &set).await;
+        world.share(Id::from_uuid(Uuid::max())).await;
+        let cause = world.try_start().await.unwrap_err();
+        assert!(cause.contains("older than a share"), "{cause}");
+        world.try_start().await.unwrap();
+        world.assert_files(&[("work", "draft")]);
+    });
+}
+
+#[test]
+fn the_files_that_a_restore_or_a_move_replaces_are_a_set_with_a_backup() {
+    play(1, async |world| {
+        world.enable_store().await;
+        world.start().await;
+        world.write("work", "thesis");
+        let snapshot = world.back_up().await;
+        world.write("work", "draft");
+        world.restore(&snapshot).await;
+        for (reason, content) in
+            [(AsideReason::Restored, "draft"), (AsideReason::Replaced, "thesis")]
+        {
+            let set = only_set(world, reason).await;
+            assert_eq!((set.server, set.set.owner), (world.id(0), Some(world.doc().owner())));
+            let find = |world: &World| {
+                let saved = world.sets().pop()?.set.saved?;
+                world.backups().into_iter().find(|one| one.reference == saved)
+            };
+            let backup = world.until("the backup of the set", find).await;
+            assert_eq!(world.read(&backup).await.unwrap(), files(&[("work", content)]));
+            world.oracle.lock().chosen(world.space.uuid(), files(&[("work", content)]));
+            world.request_disk("data", &set).await;
+            world.restart_space().await;
+            world.assert_files(&[("work", content)]);
+        }
+        world.move_to(1).await;
+        let reasons = |world: &World| Vec::from_iter(world.sets().iter().map(|one| one.set.reason));
+        let expected = [AsideReason::Moved, AsideReason::Replaced];
+        world.until("two sets", |world| (reasons(world) == expected).then_some(())).await;
     });
 }

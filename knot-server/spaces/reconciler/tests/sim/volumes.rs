@@ -8,7 +8,7 @@ use knot_core::{
     model::{ObservedState, Reattach, Volume},
 };
 use knot_engine::VolumeSpec;
-use knot_records::{ServicePhase, SpaceStatus};
+use knot_records::{AsideReason, ServicePhase, SpaceStatus};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -153,7 +153,7 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
             assert!(is_exchanged(world, unused) && !is_exchanged(world, "other"));
             assert!(world.volume_status("other", 0).archived.is_empty());
         }
-        assert!(world.notice().contains("dev:other-old-2 --to other"), "{}", world.notice());
+        assert!(world.notice().contains("--volume other-old-2=other"), "{}", world.notice());
         world.discard("other-old-2").await;
         world.until("the removal", |world| (world.volumes(0).len() == 1).then_some(())).await;
         world.assert_files(&[("work", "draft")]);
@@ -196,7 +196,7 @@ fn a_restart_empties_a_volume_once_wherever_its_home_is_killed() {
             };
             world.until("the restart", |world| runs_again(world).then_some(())).await;
             world.assert_files(&[]);
-            assert!(world.notice().contains("dev:data-old-1 --to data"), "{}", world.notice());
+            assert!(world.notice().contains("--volume data-old-1=data"), "{}", world.notice());
 
             world.write("work", "draft");
             world.restart_space().await;
@@ -206,6 +206,8 @@ fn a_restart_empties_a_volume_once_wherever_its_home_is_killed() {
             assert!(world.volume_status("data", 0).archived.is_empty());
             assert!(!world.volume("data").dropped && !is_exchanged(world, "data"));
             assert_eq!(world.volumes(0).len(), 2);
+            let reasons = Vec::from_iter(world.sets().iter().map(|one| one.set.reason));
+            assert_eq!(reasons, [AsideReason::Emptied]);
         });
     }
 }
@@ -352,7 +354,7 @@ fn a_volume_keeps_its_files_if_the_start_no_longer_uses_its_target() {
         world.restart_space().await;
         assert!(world.volume_status("other-old-1", 0).engine_id.is_some());
         let notice = world.notice();
-        assert!(notice.contains("dev:other-old-1 ") && !notice.contains("--to other"), "{notice}");
+        assert!(notice.contains("dev:other-old-1 ") && !notice.contains("=other"), "{notice}");
     });
 }
 
@@ -363,7 +365,7 @@ fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
         world.stop().await;
         world.space = world.copy("copy").await;
         world.start().await;
-        assert!(world.notice().contains("copy:other-old-1 --to other"), "{}", world.notice());
+        assert!(world.notice().contains("--volume other-old-1=other"), "{}", world.notice());
     });
 }
 
@@ -371,8 +373,10 @@ fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
 fn the_notice_about_an_unused_volume_ends_with_its_deletion() {
     play(6, async |world| {
         replace_files(world).await;
-        let advice = "is kept, but no service uses it: to use it instead, run `knot volume reattach dev:other-old-1 ";
-        assert!(world.notice().contains(advice), "{}", world.notice());
+        let id = world.sets().remove(0).set.id;
+        let advice =
+            format!("`knot backup restore dev --backup {id:.12} --volume other-old-1=other`");
+        assert!(world.notice().contains(&advice), "{}", world.notice());
         world.discard("other-old-1").await;
         let has_ended = |world: &World| !world.notice().contains("other-old-1");
         world.until("the end of the notice", |world| has_ended(world).then_some(())).await;

@@ -20,7 +20,7 @@ fn unnamed<'a>(phrase: &'a str, entry: &ActivityEntry) -> Vec<&'a str> {
             (kind, &*entry.action),
             ("owner", _)
                 | ("original", "restore-backup")
-                | ("space", "change-volume" | "delete-volume" | "discard-volume")
+                | ("space", "change-volume" | "delete-volume")
         )
     };
     let kinds = phrase.split(['{', '}']).skip(1).step_by(2);

@@ -35,9 +35,6 @@ use crate::{
     },
 };
 
-/// The name of an archived volume on its engine.
-const ARCHIVED: Uuid = Uuid::from_u128(7);
-
 /// Creates requests, and the objects that they refer to, for a server of its own. The objects
 /// belong to the user `anna`, or to no user.
 pub(super) struct Requests {
@@ -163,6 +160,11 @@ impl Requests {
             "port" => return "80".to_owned(),
             "service" => return "db".to_owned(),
             "terminal" => return Uuid::new_v4().to_string(),
+            "backup" if route.method == Method::DELETE => {
+                self.add_other_copy(&earlier["space"]).await;
+                let space = self.root.get(&format!("/spaces/{}", earlier["space"])).await.ok();
+                return field(space["other_copies"][0].clone(), "id");
+            }
             "backup" => return self.backup.give_to(&self.server, &earlier["space"]).await,
             "space" if route.path.ends_with("/backups") => {
                 return self.creator().create_space(&name, "kept").await;
@@ -172,7 +174,7 @@ impl Requests {
                 return field(self.creator().post("/spaces", space).await.ok(), "id");
             }
             "space" => return self.space().await,
-            "volume" => return self.volume(route).await,
+            "volume" => return self.volume().await,
             "server" => {
                 let (named, author) = (name.clone(), self.server.author());
                 let write = move |edit: &mut Edit<'_, model::Server>| {
@@ -330,10 +332,6 @@ impl Requests {
             "POST /spaces/{space}/extend" => json!({"seconds": 60}),
             "POST /spaces/{space}/move" => json!({"server": "beta"}),
             "POST /spaces/{space}/recover" => json!({"server": "beta", "force": true}),
-            "POST /spaces/{space}/restore-copy" => {
-                self.add_other_copy(&object("space")).await;
-                json!({})
-            }
             "PUT /spaces/{space}/parameters" => json!({"parameters": {}}),
             "PUT /spaces/{space}/ports/{port}" => json!({"access": "public"}),
             "PUT /spaces/{space}/forwards/{port}" => {
@@ -373,8 +371,6 @@ impl Requests {
                 self.anna.post(&format!("{volume}/attach"), attach).await.ok();
                 json!({})
             }
-            "POST /volumes/{volume}/discard" => json!({"engine_id": ARCHIVED}),
-            "POST /volumes/{volume}/reattach-to" => json!({"to": "other"}),
             _ => json!({}),
         }
     }
@@ -411,34 +407,14 @@ impl Requests {
         edit.await.unwrap();
     }
 
-    /// Creates a volume of `anna`, and returns its id. An older one is archived.
-    async fn volume(&self, route: &Route) -> String {
-        let Server { replica, .. } = &self.server;
-        let volume: Id<Volume> = if route.path.contains("/reattach") {
-            // Only volumes of a template can be reattached.
-            let space: Id<Space> = self.space().await.parse().unwrap();
-            let server = Id::from_uuid(replica.me().0);
-            for (name, is_dropped) in [("data", route.path.ends_with("-to")), ("other", false)] {
-                let id = Volume::id_of(space, name);
-                let declared = replica.put(id, self.server.author(), move |edit| {
-                    edit.set(Volume::name, name.to_owned());
-                    edit.set(Volume::space, space);
-                    edit.set(Volume::platform, "docker".to_owned());
-                    edit.set(Volume::server, server);
-                    edit.set(Volume::dropped, is_dropped);
-                    Ok(())
-                });
-                declared.await.unwrap();
-            }
-            Volume::id_of(space, "data")
-        } else {
-            let volume = json!({"name": self.new_name(), "server": "alpha", "platform": "docker"});
-            let created = self.anna.post("/volumes", volume).await.ok();
-            created["id"].as_str().unwrap().parse().unwrap()
-        };
-        let (engine_id, archived) = (Some(volume.to_string()), [ARCHIVED.to_string()].into());
-        let status = VolumeStatus { engine_id, archived, ..VolumeStatus::default() };
-        replica.publish_record(volume, &status).await.unwrap();
+    /// Creates a volume of `anna`, and returns its id.
+    async fn volume(&self) -> String {
+        let volume = json!({"name": self.new_name(), "server": "alpha", "platform": "docker"});
+        let created = self.anna.post("/volumes", volume).await.ok();
+        let volume: Id<Volume> = created["id"].as_str().unwrap().parse().unwrap();
+        let status =
+            VolumeStatus { engine_id: Some(volume.to_string()), ..VolumeStatus::default() };
+        self.server.replica.publish_record(volume, &status).await.unwrap();
         volume.to_string()
     }
 }

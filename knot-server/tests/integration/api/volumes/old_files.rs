@@ -1,4 +1,4 @@
-//! Neither a guest nor a new owner gets the archives, unused volumes and previous changes of a space.
+//! Neither a guest nor a new owner gets the unused volumes and previous changes of a space.
 
 use knot_core::{
     id::Id,
@@ -7,13 +7,12 @@ use knot_core::{
 use knot_records::VolumeStatus;
 use reqwest::StatusCode;
 use serde_json::json;
-use uuid::Uuid;
 
 use super::{new_volume, patch, server_with_users, space_with_archived};
 use crate::api::fixture::Server;
 
 /// Gives a space an unused volume or previous changes, as its home would.
-async fn set_aside(server: &Server, space: Id<Space>, name: &'static str) -> Id<Volume> {
+pub(super) async fn set_aside(server: &Server, space: Id<Space>, name: &'static str) -> Id<Volume> {
     let (id, home) = (Volume::id_of(space, name), Id::from_uuid(server.replica.me().0));
     let put = server.replica.put(id, server.author(), move |edit| {
         edit.set(Volume::name, name.to_owned());
@@ -31,10 +30,10 @@ async fn set_aside(server: &Server, space: Id<Space>, name: &'static str) -> Id<
 }
 
 #[tokio::test]
-async fn a_guest_who_may_change_volumes_gets_no_archive_and_no_unused_volume() {
+async fn a_guest_who_may_change_volumes_attaches_none() {
     let (server, anna, bert) = server_with_users().await;
-    let (root, archive) = (server.root().await, Uuid::from_u128(7));
-    let (space, data) = space_with_archived(&server, &anna, &[archive]).await;
+    let root = server.root().await;
+    let (space, _) = space_with_archived(&server, &anna, &[]).await;
     let old = set_aside(&server, space, "old").await;
     let role = json!({"permissions": ["see-spaces", "change-spaces"]});
     root.put("/roles/keeper", role).await.ok();
@@ -44,8 +43,6 @@ async fn a_guest_who_may_change_volumes_gets_no_archive_and_no_unused_volume() {
     let cache = anna.post("/volumes", new_volume("cache")).await.ok()["id"].take();
     let at = |path: &str| json!({"space": space, "path": path});
     for (path, body) in [
-        (format!("/volumes/{data}/reattach"), json!({"engine_id": archive})),
-        (format!("/volumes/{old}/reattach-to"), json!({"to": "data"})),
         (format!("/volumes/{old}/attach"), at("/old")),
         (format!("/volumes/{}/attach", cache.as_str().unwrap()), at("/cache")),
     ] {

@@ -97,13 +97,8 @@ pub(crate) fn volume(state: &str, may: Option<VolumeActions>) -> VolumeRow {
 }
 
 pub(crate) fn volumes() -> Vec<VolumeRow> {
-    let all_actions = VolumeActions {
-        resize: true,
-        reattach: true,
-        detach: true,
-        delete: true,
-        attach: vec![pair()],
-    };
+    let all_actions =
+        VolumeActions { resize: true, detach: true, delete: true, attach: vec![pair()] };
     vec![
         volume("present", Some(all_actions.clone())),
         volume("archived", Some(all_actions)),

@@ -51,9 +51,11 @@ impl Site {
         self.cluster.path(name)
     }
 
+    /// Returns the backups of `dev`, without the files that it has set aside.
     pub(crate) fn backups(&self) -> Vec<Value> {
         let list = self.cluster.get(self.through, "/spaces/dev/backups").ok();
-        list["backups"].as_array().unwrap().clone()
+        let all = list["backups"].as_array().unwrap().iter();
+        all.filter(|one| one["set_aside"].is_null()).cloned().collect()
     }
 
     /// Returns the newest backup with a reason, as soon as there is one.
@@ -61,6 +63,18 @@ impl Site {
         let find = || self.backups().into_iter().find(|backup| backup["reason"] == reason);
         eventually(&format!("a backup with the reason {reason}"), find)
     }
+}
+
+/// Returns each volume and home directory in a list of backups that was set aside, newest first. `set` is its row.
+pub(crate) fn set_aside(list: &Value) -> Vec<Value> {
+    let mut all = Vec::new();
+    for row in list["backups"].as_array().unwrap() {
+        for mut volume in row["set_aside"]["volumes"].as_array().cloned().unwrap_or_default() {
+            volume["set"] = row.clone();
+            all.push(volume);
+        }
+    }
+    all
 }
 
 impl Deref for Site {

@@ -6,6 +6,7 @@ use std::fs;
 use knot_test_support::wait::eventually;
 
 use super::Site;
+use crate::recovery::volumes::fixture::set_aside;
 
 /// Checks the restored space `built`: it has its system, and its set-up does not run again.
 pub(super) fn check_system(site: &Site) {
@@ -19,11 +20,17 @@ pub(super) fn check_volumes(site: &Site) {
     let rows = |service: &str| {
         site.shell(0, "renamed", &format!("busybox wget -qO- {service}:5432/starts"))
     };
+    let take_back = |old: &str, to: &str| {
+        let all = set_aside(&site.json(0, "backup ls renamed"));
+        let found = all.iter().find(|one| one["name"] == old && one["unused"] == true).unwrap();
+        let id = found["set"]["id"].as_str().unwrap();
+        site.knot(0, &format!("backup restore renamed --backup {id} --volume {old}={to}"));
+    };
     site.knot(0, "space start renamed");
     assert!(!rows("db").contains("before") && !rows("test-db").contains("before"));
-    site.knot(0, "volume reattach renamed:repo-db-old-1 --to repo-db");
+    take_back("repo-db-old-1", "repo-db");
     assert!(rows("db").contains("before the emptying"));
-    site.knot(0, "volume reattach renamed:repo-test-db --to repo-fresh");
+    take_back("repo-test-db", "repo-fresh");
     assert!(rows("test-db").contains("before the rebuild"));
 }
 
@@ -31,8 +38,24 @@ pub(super) fn check_volumes(site: &Site) {
 pub(super) fn check_newer_work(site: &Site) {
     site.knot(1, "space start forked");
     assert_eq!(site.shell(1, "forked", "cat file"), "saved\n");
-    site.knot(1, "space fetch-copy forked --new fetched");
+    let space = site.json(1, "space show forked");
+    let id = space["other_copies"][0]["id"].as_str().unwrap();
+    site.knot(1, &format!("backup restore forked --backup {id} --new fetched"));
     assert_eq!(site.shell(1, "fetched", "cat file"), "newer\n");
+}
+
+/// Checks that the lists have the archives of `forked`, and the unused volumes of `renamed`.
+pub(super) fn check_set_aside(site: &Site) {
+    let listed = |space: &str| set_aside(&site.json(1, &format!("backup ls {space}")));
+    let archives =
+        eventually("the archives", || Some(listed("forked")).filter(|all| all.len() == 2));
+    assert_eq!(archives[0]["name"], "home directory");
+    assert_eq!(archives[0]["set"], archives[1]["set"]);
+    assert_eq!(archives[0]["set"]["keeper"], "gamma");
+    let unused = listed("renamed");
+    for name in ["repo-db-old-1", "repo-test-db"] {
+        assert!(unused.iter().any(|one| one["name"] == name), "{name} is not in {unused:?}");
+    }
 }
 
 pub(super) fn check_undeleted(site: &Site) {

@@ -1,13 +1,13 @@
 //! Restores single volumes of a space. The home does that at the next start, so a space that should run restarts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_backups::volumes::gaps;
 use knot_core::{
-    model::{DesiredState, Space, SystemVolume, Tree, Volume},
+    model::{DesiredState, SnapshotRef, Space, SystemVolume, Tree, Volume},
     replica::{Committed, Doc},
 };
-use knot_facts::indexes::volumes_of;
+use knot_facts::{aside::is_disk, indexes::volumes_of};
 use knot_records::{ServerStatus, Snapshot};
 use knot_server_state::{
     access::{Caller, permissions::SpaceAction},
@@ -31,7 +31,7 @@ pub enum Choice {
 }
 
 /// Gives some volumes the files of a backup. Their present files become unused volumes.
-pub async fn restore(
+pub(super) async fn restore(
     app: &App,
     caller: &Caller,
     (key, backup): (&str, &str),
@@ -40,6 +40,14 @@ pub async fn restore(
     let (space, snapshot) = find_to_restore(app, caller, key, backup).await?;
     to_change(app, caller, key, SpaceAction::Run)?;
     let names = choose(app, &space, &snapshot, choice)?;
+    check_release(app, &space)?;
+    checkpoint::write(app, caller, &space).await?;
+    let wanted = names.into_iter().map(|name| (name, snapshot.reference.clone())).collect();
+    request(app, caller, &space, wanted).await
+}
+
+/// Refuses a space whose home would ignore a [`request`].
+pub(super) fn check_release(app: &App, space: &Space) -> Result<(), Problem> {
     let home = space.placement.server;
     let status = app.replica.record::<ServerStatus>(home.document(), home);
     if status.is_some_and(|status| status.predates(FIRST_RELEASE)) {
@@ -49,12 +57,38 @@ pub async fn restore(
         );
         return Err(Problem::new(Code::NotSupported, detail));
     }
-    checkpoint::write(app, caller, &space).await?;
-    let committed = change(app, caller, &space, move |edit| {
+    Ok(())
+}
+
+/// Asks the home to give the volumes with these names other files, and restarts a space that should run. This replaces
+/// earlier requests for the same volumes, and for the same disks.
+pub(super) async fn request(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    wanted: BTreeMap<String, SnapshotRef>,
+) -> Result<Committed<Space>, Problem> {
+    // Release 0.4.0 has written its requests there.
+    for volume in volumes_of(&app.replica, space.id()) {
+        if wanted.contains_key(&volume.replaces) {
+            let end = app.replica.edit(volume.id(), caller.author(), |edit| {
+                edit.set(Volume::replaces, String::new());
+                Ok(())
+            });
+            end.await?;
+        }
+    }
+    let committed = change(app, caller, space, move |edit| {
         // They were made for other files.
         edit.retain_keys(Space::offers, |_| false);
-        for name in &names {
-            edit.put(Space::volume_restores, name, snapshot.reference.clone());
+        for (name, of) in edit.volume_restores.clone() {
+            if is_disk(&of) && !wanted.contains_key(&name) && wanted.values().any(|one| *one == of)
+            {
+                edit.remove_entry(Space::volume_restores, &name);
+            }
+        }
+        for (name, reference) in wanted {
+            edit.put(Space::volume_restores, &name, reference);
         }
     });
     let committed = committed.await?;

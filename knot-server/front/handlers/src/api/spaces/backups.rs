@@ -1,4 +1,4 @@
-//! Backups of a space: listing them, requesting one, and restoring one.
+//! Backups of a space: listing them, requesting one, restoring one, and removing files that were set aside.
 
 mod files;
 
@@ -18,7 +18,7 @@ use knot_server_http::http::{
     list::ListQuery,
 };
 use knot_server_rules::spaces::{
-    backups::{self, put_back::put_back, volumes::Choice},
+    backups::{self, aside, put_back::put_back, volumes::Choice},
     to_change,
 };
 use knot_server_state::{
@@ -34,7 +34,7 @@ use crate::api::endpoint::handlers;
 handlers! {
     mod files;
 
-    /// Lists the backups of a space's home directory and volumes.
+    /// Lists the backups of a space's home directory and volumes, and the files that it has set aside.
     LIST_BACKUPS => list { responses((status = 200, body = SpaceBackups)) }
 
     /// Asks the home to back up a space now. The list has the result once `requested` is false.
@@ -44,6 +44,9 @@ handlers! {
     ///
     /// For all files or for volumes, the backup's own space restarts if it is running, and its previous files are kept.
     /// Before a restore of volumes or of a path, the home writes a backup with the reason `before-restore`.
+    ///
+    /// Volumes that were set aside on the space's home return without that backup, and the replaced ones are set aside in
+    /// turn. With all files of one of its `other_copies`, a space that was created twice continues on their server.
     RESTORE_BACKUP => restore {
         request_body = RestoreBackup,
         responses(
@@ -55,6 +58,11 @@ handlers! {
             description = "Makes the creation of a space safe to retry."
         )),
     }
+
+    /// Permanently deletes files that a space has set aside, or ends the notice about one of its `other_copies`.
+    ///
+    /// A running space keeps an unused volume until it stops. Backups stay, also those with newer work.
+    DELETE_BACKUP => delete { responses((status = 204)) }
 }
 
 async fn list(
@@ -86,7 +94,7 @@ async fn restore(
     Body(wanted): Body<RestoreBackup>,
 ) -> SpaceResult {
     let RestoreBackup { name, path, volumes, service } = wanted;
-    let some = |choice| backups::volumes::restore(&app, &caller, (&key, &backup), choice);
+    let in_place = |choice| aside::restore(&app, &caller, (&key, &backup), choice);
     let committed = match (name, path, service, volumes.is_empty()) {
         (Some(name), None, None, true) => {
             let request = idempotency_key(&headers)?;
@@ -96,9 +104,9 @@ async fn restore(
         (None, Some(path), None, true) => {
             put_back(&app, &caller, (&key, &backup), &unescape(&path)).await?
         }
-        (None, None, Some(service), true) => some(Choice::Service(service)).await?,
-        (None, None, None, false) => some(Choice::Volumes(volumes)).await?,
-        (None, None, None, true) => backups::restore(&app, &caller, &key, &backup).await?,
+        (None, None, Some(service), true) => in_place(Some(Choice::Service(service))).await?,
+        (None, None, None, false) => in_place(Some(Choice::Volumes(volumes))).await?,
+        (None, None, None, true) => in_place(None).await?,
         _ => {
             let detail =
                 "invalid request: expected only one of `name`, `path`, `volumes` and `service`";
@@ -106,4 +114,13 @@ async fn restore(
         }
     };
     respond(&app, &caller, StatusCode::OK, &committed)
+}
+
+async fn delete(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, backup)): PathParam<(String, String)>,
+) -> Result<WithToken<StatusCode>, Problem> {
+    let token = aside::remove(&app, &caller, &key, &backup).await?;
+    Ok(caller.answer(StatusCode::NO_CONTENT, &token))
 }

@@ -19,7 +19,7 @@ pub(super) fn follow(sets: &mut [ArchiveSet], record: &mut SpaceBackups, event: 
                 }
                 false
             }
-            // A volume that was reattached can become an archive again, with other files.
+            // A volume that was taken back can become an archive again, with other files.
             Event::ArchivesListed { all, .. } if !is_queued => {
                 set.entry.1.retain(|name| all.iter().any(|(_, other)| other == name));
                 false

@@ -1,4 +1,5 @@
-//! Gives a declared volume other files or none, and keeps the replaced ones as a dropped volume of the space.
+//! Gives a declared volume other files or none, and sets the replaced ones aside: as a dropped volume of the space, or as
+//! an archive if they make way for files that were set aside before.
 //!
 //! No file is copied: documents exchange their ids on the engine, in one commit. So after a crash, all files have exactly
 //! one name. Records follow later, and [`release`] corrects those that have not.
@@ -7,18 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
     id::{Author, Id},
-    model::{Placement, Reattach, Space, Template, Volume},
+    model::{Placement, Reattach, SnapshotRef, Space, Template, Tree, Volume},
     replica::{Batch, Doc, EditError},
     schema::Edit,
 };
 use knot_engine::{Driver, VolumeSpec};
-use knot_facts::{failure::Failure, indexes::volumes_of, volumes::engine_id};
-use knot_records::VolumeStatus;
+use knot_facts::{aside, failure::Failure, indexes::volumes_of, volumes::engine_id};
+use knot_records::{AsideReason, VolumeStatus};
 use uuid::Uuid;
 
-use super::{change, clear_status, declare, discard_declared, missing::has_files, spec};
+use super::{
+    change, clear_status, declare, discard_declared, missing::has_files, record_volume, spec,
+};
 use crate::{
     context::Context,
+    files::origins,
     record::{self, notices},
 };
 
@@ -47,6 +51,9 @@ pub(crate) async fn empty(
     space: &Doc<Space>,
     names: &OldNames,
 ) -> Result<(), EditError> {
+    if names.values().all(|old| !is_taken(context, space.id(), old)) {
+        origins::note_set(context, space, AsideReason::Emptied, trees(names)).await?;
+    }
     for (name, old) in names {
         let Some(target) = context.replica.get(Volume::id_of(space.id(), name)) else { continue };
         if is_taken(context, space.id(), old) || !has_files(context, space, &target) {
@@ -61,7 +68,7 @@ pub(crate) async fn empty(
         });
         context.replica.commit(batch).await?;
         release(context, target.id()).await?;
-        record::warn(context, space.id(), notices::volume_replaced(&space.name, old, name)).await?;
+        announce(context, space, old, name).await?;
     }
     Ok(())
 }
@@ -88,14 +95,94 @@ pub(crate) async fn replace(
             Ok(())
         });
     }
+    origins::note_set(context, space, AsideReason::Restored, trees(&names)).await?;
     context.replica.commit(batch).await?;
     for VolumeSpec { id: engine, name, .. } in filled {
         hold(context, Volume::id_of(space.id(), name), *engine).await?;
     }
     for (name, old) in &names {
-        record::warn(context, space.id(), notices::volume_replaced(&space.name, old, name)).await?;
+        announce(context, space, old, name).await?;
     }
     Ok(())
+}
+
+/// Commits a batch, in which the volumes with these names get the disks that the references name. Their present files
+/// become archives.
+pub(crate) async fn take_back(
+    context: &Context,
+    space: &Doc<Space>,
+    driver: &dyn Driver,
+    wanted: &BTreeMap<String, SnapshotRef>,
+    mut batch: Batch,
+) -> Result<(), Failure> {
+    let (replica, volumes_reset_at) = (&context.replica, space.volumes_reset_at);
+    let listed = driver.list_volumes().await?;
+    let mut sets = aside::of(replica, space);
+    sets.retain(|one| one.server == context.me);
+    let mut disks = Vec::from_iter(sets.into_iter().flat_map(|one| one.disks));
+    let (mut exchanges, mut replaced) = (Vec::new(), BTreeSet::new());
+    for (name, reference) in wanted {
+        // Of two concurrent requests for one disk, the second does not find it.
+        let place = disks.iter().position(|disk| disk.reference(space) == *reference);
+        let found = place.map(|place| disks.swap_remove(place)).and_then(|disk| {
+            let target = disk.targets(replica).into_iter().find(|one| one.name == *name)?;
+            let engine = disk.name.parse::<Uuid>().ok()?;
+            let exists = listed.as_ref().is_none_or(|all| all.iter().any(|one| one.id == engine));
+            exists.then_some((disk.volume?.id(), disk.is_unused, target, engine))
+        });
+        let Some((source, is_unused, target, engine)) = found else {
+            let why = "the chosen files are no longer on the space's home, or the request is older than a share or a gift";
+            return Err(Failure(why.to_owned()));
+        };
+        if has_files(context, space, &target) {
+            // The record may be that of a former home with the same engine.
+            let present = spec(&target, engine_id(target.id(), &target, Some(space)));
+            record_volume(context, target.id(), &present).await?;
+            replaced.insert(present.id.to_string());
+        }
+        if is_unused {
+            batch.edit(source, move |edit| {
+                vacate(edit, volumes_reset_at);
+                Ok(())
+            });
+        }
+        batch.edit(target.id(), move |edit| {
+            edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
+            Ok(())
+        });
+        exchanges.push((source, target.id(), spec(&target, engine)));
+    }
+    origins::note_set(context, space, AsideReason::Replaced, replaced).await?;
+    replica.commit(batch).await?;
+    for (source, target, taken) in exchanges {
+        release(context, source).await?;
+        record_volume(context, target, &taken).await?;
+    }
+    Ok(())
+}
+
+/// Returns the trees of the volumes for old files.
+fn trees(names: &OldNames) -> BTreeSet<String> {
+    names.values().map(|old| Tree::Volume(old.clone()).to_string()).collect()
+}
+
+/// Tells the users that the volume `old` has the former files of the volume `name`.
+async fn announce(
+    context: &Context,
+    space: &Doc<Space>,
+    old: &str,
+    name: &str,
+) -> Result<(), EditError> {
+    let notice = notices::volume_replaced(&space.name, &set_of(context, space, old), old, name);
+    record::warn(context, space.id(), notice).await
+}
+
+/// Returns the id of the set that has an unused volume, for a message.
+pub(crate) fn set_of(context: &Context, space: &Doc<Space>, name: &str) -> String {
+    let key = Tree::Volume(name.to_owned()).to_string();
+    let mut sets = aside::of(&context.replica, space).into_iter();
+    let found = sets.find(|one| one.disks.iter().any(|disk| disk.key() == key));
+    found.map_or_else(|| "ID".to_owned(), |one| format!("{:.12}", one.set.id))
 }
 
 /// Returns the part of these names that [`empty`] has carried out.
@@ -121,7 +208,7 @@ pub(crate) async fn create(
     Ok(declare(context, space, &template, &new).await?)
 }
 
-/// Fulfils the requests to reattach dropped volumes, before a start mounts the volumes that are `used`. A request that
+/// Fulfils the requests of release 0.4.0 to reattach dropped volumes, before a start mounts the volumes that are `used`. A request that
 /// no longer fits ends, and its volume stays as it is. A replaced volume in which the engine sees nothing is deleted.
 pub(crate) async fn reattach(
     context: &Context,
@@ -156,6 +243,8 @@ pub(crate) async fn reattach(
         let aside = has_files(context, space, &target)
             .then(|| free_name(context, space.id(), &target.name, &OldNames::new()));
         if let Some(aside) = &aside {
+            let tree = Tree::Volume(aside.clone()).to_string();
+            origins::note_set(context, space, AsideReason::Replaced, [tree].into()).await?;
             set_aside(context, space, &target, aside, &mut batch).await?;
         }
         batch.edit(target.id(), move |edit| {

@@ -1,10 +1,16 @@
-//! [Retains](RetainedHome) the home directories of deleted spaces, and passes them to the undeleted ones.
+//! [Retains](RetainedHome) the home directories of deleted spaces, and passes them to the undeleted ones. Removes the
+//! archived ones that users have given up.
 
 use knot_backups::volumes::lineage;
-use knot_core::{id::Id, model::Space, replica::EditError};
+use knot_core::{
+    id::{Author, Id},
+    model::Space,
+    replica::EditError,
+};
 use knot_engine::{Disk, HomeDirectory, Platform};
 use knot_facts::{
-    backups::due::last_use, failure::Failure, retained_home::RetainedHome, retention::lacks_backup,
+    aside::removal_of_home, backups::due::last_use, failure::Failure, retained_home::RetainedHome,
+    retention::lacks_backup,
 };
 
 use super::{last_backup::BackupCheck, retained::may_remove};
@@ -82,6 +88,7 @@ pub(crate) async fn archive_left_behind(
             _ => None,
         });
         if let Some((_, name)) = names.max() {
+            origins::note_home(context, id, &name).await?;
             let _guard = context.volumes.lock().await;
             origins::note_left(context, id, &name).await?;
         }
@@ -102,8 +109,14 @@ pub(super) async fn review(context: &Context, check: &mut BackupCheck) -> Result
     let replica = &context.replica;
     let Some(disk) = disk(context) else { return Ok(()) };
     let homes = disk.all_homes().await.unwrap_or_default();
-    for (id, _) in homes {
+    for (id, home) in homes {
         let old = Id::<Space>::from_uuid(id);
+        // Earlier releases have not recorded them.
+        if let HomeDirectory::Archived(name) = &home
+            && replica.get(lineage::last_id(replica, old)).is_some()
+        {
+            origins::note_home(context, old, name).await?;
+        }
         if !is_offered(context, old) {
             continue;
         }
@@ -114,6 +127,34 @@ pub(super) async fn review(context: &Context, check: &mut BackupCheck) -> Result
             }
         } else if may_remove(context, check, last).await {
             offer(context, old, false).await?;
+        }
+    }
+    remove_given_up(context, disk).await
+}
+
+/// Removes the archived directories that users have given up. The request ends first, because a later archive can get the
+/// same name. So a directory returns to the list if its removal fails.
+async fn remove_given_up(context: &Context, disk: &dyn Disk) -> Result<(), EditError> {
+    let (replica, prefix) = (&context.replica, removal_of_home(context.me, ""));
+    for space in replica.list::<Space>() {
+        for request in &space.settled_copies {
+            let Some(name) = request.strip_prefix(prefix.as_str()) else { continue };
+            let holder = lineage::ids(replica, space.id())
+                .find(|id| origins::read(context, *id).homes.contains(name));
+            if let Some(id) = holder {
+                origins::forget_home(context, id, name).await?;
+            }
+            let ended = request.clone();
+            let end = replica.edit(space.id(), Author::Server(context.me), move |edit| {
+                edit.remove(Space::settled_copies, &ended);
+                Ok(())
+            });
+            end.await?;
+            if holder.is_some()
+                && let Err(error) = disk.remove_archived_home(name.to_owned()).await
+            {
+                tracing::warn!(space = %space.id(), %error, "removing a home directory failed");
+            }
         }
     }
     Ok(())

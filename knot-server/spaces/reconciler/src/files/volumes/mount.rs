@@ -13,14 +13,14 @@ use knot_facts::{
     servers::share_engine,
     volumes::engine_id,
 };
-use knot_records::SpaceStatus;
+use knot_records::{AsideReason, SpaceStatus};
 
 use super::{
     missing::{self, Missing},
     record_volume, returning, spec,
     trees::{declare, spec_of},
 };
-use crate::context::Context;
+use crate::{context::Context, files::origins};
 
 /// Adds to `spec` the volumes of a space that starts here, and creates those that have never existed. They
 /// are declared by the template, or attached by users.
@@ -108,13 +108,18 @@ pub(crate) async fn mark_dropped(
     space: &Doc<Space>,
     template: &Template,
 ) -> Result<Vec<Doc<Volume>>, EditError> {
-    let mut hidden = Vec::new();
-    for volume in volumes_of(&context.replica, space.id()) {
+    let (mut all, mut hidden) = (volumes_of(&context.replica, space.id()), Vec::new());
+    all.retain(|one| {
+        one.is_declared(one.id())
+            && SystemVolume::parse(&one.name).is_none()
+            && !template.volumes.contains_key(&one.name)
+    });
+    // A restore declares the volumes with replaced files too. They stay in their sets.
+    let new = all.iter().filter(|one| !one.dropped && !one.exchanged);
+    let trees = new.map(|one| Tree::Volume(one.name.clone()).to_string()).collect();
+    origins::note_set(context, space, AsideReason::Undeclared, trees).await?;
+    for volume in all {
         let id = volume.id();
-        let is_system = SystemVolume::parse(&volume.name).is_some();
-        if !volume.is_declared(id) || is_system || template.volumes.contains_key(&volume.name) {
-            continue;
-        }
         if !volume.dropped {
             returning::note_drop(context, space, id).await?;
             let edit = context.replica.edit(id, Author::Server(context.me), |edit| {

@@ -33,6 +33,7 @@ use super::{
 };
 use crate::{
     context::{Context, own_images},
+    files::origins,
     migrations::archives::{Custodian, Due},
     record,
 };
@@ -99,7 +100,7 @@ impl Sweeper {
             remove(context, id, remnant).await?;
         }
         for (space, home) in homes {
-            match remove_home(context, home).await {
+            match remove_home(context, Id::from_uuid(space), home).await {
                 Ok(()) => tracing::info!(%space, "home directory of a deleted space removed"),
                 Err(Failure(why)) => {
                     tracing::warn!(%space, why, "removing a home directory failed")
@@ -371,11 +372,14 @@ async fn remove(context: &Context, id: Uuid, remnant: Remnant) -> Result<(), Edi
     change(context, volume, forget).await
 }
 
-async fn remove_home(context: &Context, home: HomeDirectory) -> Result<(), Failure> {
+async fn remove_home(context: &Context, id: Id<Space>, home: HomeDirectory) -> Result<(), Failure> {
     let Some(driver) = context.engines.driver(Platform::Local) else { return Ok(()) };
     match (home, driver.disk()) {
         (HomeDirectory::Current(space), _) => driver.remove_leftovers(space).await?,
-        (HomeDirectory::Archived(name), Some(disk)) => disk.remove_archived_home(name).await?,
+        (HomeDirectory::Archived(name), Some(disk)) => {
+            disk.remove_archived_home(name.clone()).await?;
+            origins::forget_home(context, id, &name).await?;
+        }
         (HomeDirectory::Archived(_), None) => {}
     }
     Ok(())

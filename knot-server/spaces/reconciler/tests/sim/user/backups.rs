@@ -11,7 +11,10 @@ use knot_core::{
     id::Id,
     model::{Ownership, SnapshotRef, Source, Space, Template, User},
 };
-use knot_facts::backups::{SecondCopy, last_backup, second_copy};
+use knot_facts::{
+    aside::{self, Aside},
+    backups::{SecondCopy, last_backup, second_copy},
+};
 use knot_records::{BackupReason, Snapshot, SpaceBackups};
 
 use super::MAX_ATTEMPTS;
@@ -165,9 +168,22 @@ impl World {
 
     /// Asks for the files of a backup in one volume, at the next start.
     pub(crate) async fn request_volume(&self, name: &'static str, snapshot: &Snapshot) {
-        let snapshot = snapshot.reference.clone();
+        self.request_files(name, snapshot.reference.clone()).await;
+    }
+
+    /// Returns the files that the space has set aside, newest first.
+    pub(crate) fn sets(&self) -> Vec<Aside> {
+        aside::of(self.replica(), &self.doc())
+    }
+
+    /// Asks for the first disk of a set in one volume, at the next start.
+    pub(crate) async fn request_disk(&self, name: &'static str, files: &Aside) {
+        self.request_files(name, files.disks[0].reference(&self.doc())).await;
+    }
+
+    async fn request_files(&self, name: &'static str, reference: SnapshotRef) {
         let choose = move |edit: &mut knot_core::schema::Edit<'_, Space>| {
-            edit.put(Space::volume_restores, &name.to_owned(), snapshot);
+            edit.put(Space::volume_restores, &name.to_owned(), reference);
         };
         self.request("the restore of a volume", choose).await;
     }

@@ -262,7 +262,7 @@ impl World {
         self.edit_volume(name, move |edit| edit.set(Volume::path, path.to_owned())).await;
     }
 
-    /// Gives the volume `to` the files of a dropped one at the next start.
+    /// Gives the volume `to` the files of a dropped one at the next start, as release 0.4.0 asks for that.
     pub(crate) async fn reattach_to(&self, name: &str, to: &'static str) {
         self.edit_volume(name, move |edit| edit.set(Volume::replaces, to.to_owned())).await;
     }

@@ -1,0 +1,314 @@
+//! Restores and removes the files that a space has set aside. Users name them like backups.
+//!
+//! |The files|How they return|
+//! |---|---|
+//! |Volumes on the space's home|The home exchanges them at the next start, and copies nothing|
+//! |All files of a copy that was created twice|The space continues on that server; see [`twins`]|
+//! |Any others|From their backup. So does a whole set with a home directory, a system or an attached volume.|
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_backups::volumes::{catalogue, newer_work::pending};
+use knot_core::{
+    model::{DesiredState, Space, Tree, Volume},
+    names::Purpose,
+    replica::{Batch, CausalityToken, Committed, Doc},
+};
+use knot_facts::aside::{Aside, Disk, of, removal_of_home};
+use knot_records::Snapshot;
+use knot_server_state::{
+    access::{Caller, Lookup, permissions::SpaceAction},
+    app::{
+        App,
+        cluster::{server_id, server_name},
+    },
+    problem::{Code, Problem},
+};
+
+use super::{
+    ambiguous, check_home,
+    volumes::{self, Choice},
+};
+use crate::spaces::{
+    before_share, duplicate, former_owners, newer_work,
+    start::{check_can_restart, check_with_home},
+    to_change, twins,
+    volumes::discard_retained,
+};
+
+/// Disks, by the names of the volumes that get their files.
+type Targets = BTreeMap<String, Disk>;
+
+/// Returns the sets of a space, newest first. A guest sees none, because they can be older than the share.
+pub fn visible(app: &App, caller: &Caller, space: &Doc<Space>) -> Vec<Aside> {
+    match before_share::check_old_files(caller, space) {
+        Ok(()) => of(&app.replica, space),
+        Err(_) => Vec::new(),
+    }
+}
+
+/// Returns an error if a caller who sees a set may not use its files.
+pub fn check(caller: &Caller, space: &Space, files: &Aside) -> Result<(), Problem> {
+    former_owners::check_aside(caller, space, files.set.owner)
+}
+
+/// Returns the set whose id begins with a key, if there is one.
+pub(super) fn find(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    key: &str,
+) -> Result<Option<Aside>, Problem> {
+    let mut found = visible(app, caller, space);
+    found.retain(|one| one.set.id.starts_with(key));
+    let Some(files) = found.pop() else { return Ok(None) };
+    let backups = catalogue::of_space(&app.replica, space.id());
+    if !found.is_empty() || backups.iter().any(|one| one.reference.id.starts_with(key)) {
+        return Err(ambiguous(key));
+    }
+    Ok(Some(files))
+}
+
+/// Returns the backup that has all files of a set, apart from its caches.
+pub fn backup_of(app: &App, space: &Doc<Space>, files: &Aside) -> Option<Snapshot> {
+    let saved = files.set.saved.as_ref()?;
+    let mut all = catalogue::of_space(&app.replica, space.id()).into_iter();
+    let backup = all.find(|one| one.reference == *saved)?;
+    let is_saved =
+        |disk: &Disk| is_cache(disk) || backup.roots.contains_key(&disk.tree().to_string());
+    files.disks.iter().all(is_saved).then_some(backup)
+}
+
+/// Returns the problem for a request that needs the backup of a set, if that has none.
+pub(super) fn without_backup(app: &App, space: &Space, files: &Aside) -> Problem {
+    let name = &space.name;
+    let unused = files.disks.iter().find(|disk| disk.is_unused).and_then(Disk::plain);
+    let first = match files.server == space.placement.server {
+        true => String::new(),
+        false => format!("move {name} to {}, and then ", server_name(app, files.server)),
+    };
+    let detail = match unused {
+        Some(volume) => format!(
+            "these files have no backup of their own: restore them as volumes, or copy them with \
+             `knot cp --unused -r {name}:/.volumes/{} .`",
+            volume.name
+        ),
+        None => format!(
+            "this needs a backup of these files, and none is known: look for one with the reason `archived` in \
+             `knot backup ls {name}`, or {first}restore single volumes with `--volume`"
+        ),
+    };
+    Problem::new(Code::NotFound, detail)
+}
+
+/// Restores a backup or a set into its space: the volumes of a `choice`, or else all of it.
+pub async fn restore(
+    app: &App,
+    caller: &Caller,
+    (key, id): (&str, &str),
+    mut choice: Option<Choice>,
+) -> Result<Committed<Space>, Problem> {
+    let space = Lookup::new(app).find(caller, key, Purpose::Using)?;
+    let files = find(app, caller, &space, id)?;
+    let copy = twins::find(app, &space, files.as_ref().map_or(id, |one| one.set.id.as_str()));
+    if let Some(copy) = copy.filter(|_| choice.is_none()) {
+        return twins::restore(app, caller, key, copy, files.and_then(|one| one.set.owner)).await;
+    }
+    if let Some(files) = files.filter(|one| choice.is_some() || !is_whole(one)) {
+        let space = to_change(app, caller, key, SpaceAction::Volumes)?;
+        check(caller, &space, &files)?;
+        let targets = choose(app, &space, &files, choice)?;
+        if files.server == space.placement.server {
+            return take_back(app, caller, &space, &targets).await;
+        }
+        if targets.iter().any(|(name, disk)| name != name_of(disk)) {
+            let detail = format!(
+                "only files on the home of {} can go into another volume: first move it to {}",
+                space.name,
+                server_name(app, files.server)
+            );
+            return Err(Problem::new(Code::NotSupported, detail));
+        }
+        choice = Some(Choice::Volumes(targets.into_keys().collect()));
+    }
+    match choice {
+        Some(choice) => volumes::restore(app, caller, (key, id), choice).await,
+        None => super::restore(app, caller, key, id).await,
+    }
+}
+
+/// Returns whether a set has all files of a space, and not only declared volumes among them.
+fn is_whole(files: &Aside) -> bool {
+    let is_attached = |disk: &Disk| matches!(disk.tree(), Tree::Attached(_));
+    files.disks.iter().any(|disk| disk.plain().is_none()) && !files.disks.iter().all(is_attached)
+}
+
+fn is_cache(disk: &Disk) -> bool {
+    disk.volume.as_ref().is_some_and(|volume| volume.cache)
+}
+
+/// Returns the name of a disk for users.
+pub fn name_of(disk: &Disk) -> &str {
+    disk.volume.as_ref().map_or("home directory", |volume| volume.name.as_str())
+}
+
+/// Returns where the disks go. Without a `choice`, those that no volume would get stay in their set.
+fn choose(
+    app: &App,
+    space: &Space,
+    files: &Aside,
+    choice: Option<Choice>,
+) -> Result<Targets, Problem> {
+    let (replica, mut chosen) = (&app.replica, Vec::new());
+    let service = match choice {
+        Some(Choice::Volumes(parts)) => {
+            let named = parts.iter().map(|part| choose_one(app, files, part));
+            return distinct(named.collect::<Result<_, _>>()?);
+        }
+        Some(Choice::Service(service)) => Some(service),
+        None => None,
+    };
+    for disk in &files.disks {
+        let Some((own, target)) = disk.plain().zip(disk.target(replica)) else { continue };
+        let is_wanted = service.as_ref().is_none_or(|service| {
+            !service.is_empty() && (*service == own.service || *service == target.service)
+        });
+        // No backup has a cache.
+        if is_wanted && (files.server == space.placement.server || !is_cache(disk)) {
+            chosen.push((target.name.clone(), disk.clone()));
+        }
+    }
+    if chosen.is_empty() {
+        let of_service = service.map(|name| format!(" of service {name}")).unwrap_or_default();
+        let detail = match files.disks.iter().find_map(Disk::plain) {
+            Some(one) => format!(
+                "no volume{of_service} is known to be for these files: name one, as in `--volume {}=NAME`",
+                one.name
+            ),
+            None => "these files have no declared volume: get them from their backup with `knot backup get`".to_owned(),
+        };
+        return Err(Problem::new(Code::InvalidValue, detail));
+    }
+    distinct(chosen)
+}
+
+/// Reads `OLD=NEW`, or the name of a disk or of its usual target.
+fn choose_one(app: &App, files: &Aside, part: &str) -> Result<(String, Disk), Problem> {
+    let replica = &app.replica;
+    let (old, new) = part.split_once('=').map_or((part, None), |(old, new)| (old, Some(new)));
+    let invalid = |detail: String| Problem::new(Code::InvalidValue, detail).of_field("volumes");
+    let is_for_it = |disk: &&Disk| disk.target(replica).is_some_and(|one| one.name == old);
+    let named = files.disks.iter().find(|disk| name_of(disk) == old);
+    let disk = named.or_else(|| files.disks.iter().find(is_for_it)).ok_or_else(|| {
+        let known = Vec::from_iter(files.disks.iter().map(name_of)).join(", ");
+        invalid(format!("invalid volume `{old}`: these files have {known}"))
+    })?;
+    let usual = disk.target(replica).map(|one| one.name.clone());
+    let known = Vec::from_iter(disk.targets(replica).iter().map(|one| one.name.clone()));
+    match new.map(str::to_owned).or(usual).filter(|name| known.contains(name)) {
+        Some(name) => Ok((name, disk.clone())),
+        None if known.is_empty() => Err(invalid(format!(
+            "no volume can get the files of {old}: attach it if it is unused, or use `knot backup get`"
+        ))),
+        None => Err(invalid(format!(
+            "invalid volume `{part}`: expected `{old}=NAME`, where NAME is one of {}",
+            known.join(", ")
+        ))),
+    }
+}
+
+/// Refuses two disks for one volume, and two volumes for one disk.
+fn distinct(chosen: Vec<(String, Disk)>) -> Result<Targets, Problem> {
+    let (count, targets) = (chosen.len(), Targets::from_iter(chosen));
+    if BTreeSet::from_iter(targets.values().map(Disk::key)).len() == count {
+        return Ok(targets);
+    }
+    let detail =
+        "a volume would get or give files twice: name each one once, with `--volume OLD=NEW`";
+    Err(Problem::new(Code::InvalidValue, detail))
+}
+
+/// Asks the home for disks that it has. The replaced files need no backup first, because they become a set in turn.
+async fn take_back(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    targets: &Targets,
+) -> Result<Committed<Space>, Problem> {
+    if space.desired == DesiredState::Running {
+        to_change(app, caller, &space.id().to_string(), SpaceAction::Run)?;
+    }
+    volumes::check_release(app, space)?;
+    check_home(app, space)?;
+    duplicate::check_not_copied(app, space)?;
+    check_can_restart(app, space, space.placement.server).await?;
+    check_with_home(app, space).await?;
+    let wanted = targets.iter().map(|(name, disk)| (name.clone(), disk.reference(space))).collect();
+    volumes::request(app, caller, space, wanted).await
+}
+
+/// Removes a set, or ends the notice about newer work. A deleted space has no list, so there `id` names one archived
+/// volume on its engine.
+pub async fn remove(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+    id: &str,
+) -> Result<CausalityToken, Problem> {
+    let space = match to_change(app, caller, key, SpaceAction::Volumes) {
+        Err(problem) if problem.code == Code::NotFound => {
+            return discard_retained(app, caller, key, id).await?.ok_or(problem);
+        }
+        found => found?,
+    };
+    let files = find(app, caller, &space, id)?;
+    let copy = twins::find(app, &space, files.as_ref().map_or(id, |one| one.set.id.as_str()));
+    let mut work = pending(&app.replica, &space);
+    work.retain(|one| one.reference.id.starts_with(id));
+    if work.len() > 1 {
+        return Err(ambiguous(id));
+    }
+    if files.is_none() && copy.is_none() && work.is_empty() {
+        let name = &space.name;
+        let detail = format!(
+            "{name} has no newer work or files that were set aside with the id `{id}`, and backups expire by \
+             themselves: see `knot backup ls {name}`"
+        );
+        return Err(Problem::new(Code::NotFound, detail));
+    }
+    let (mut batch, mut home, mut gone) = (Batch::new(caller.author()), None, Vec::new());
+    if let Some(Aside { server, disks, .. }) = files {
+        for disk in disks {
+            gone.push(disk.reference(&space));
+            let Disk { name, volume, .. } = disk;
+            let Some(volume) = volume else {
+                home = Some(removal_of_home(server, &name));
+                continue;
+            };
+            batch.edit(volume.id(), move |edit| {
+                edit.insert(Volume::discard, &name);
+                Ok(())
+            });
+        }
+    }
+    batch.edit(space.id(), move |edit| {
+        for (name, reference) in edit.volume_restores.clone() {
+            if gone.contains(&reference) {
+                edit.remove_entry(Space::volume_restores, &name);
+            }
+        }
+        if let Some(home) = &home {
+            edit.insert(Space::settled_copies, home);
+        }
+        if let Some(copy) = &copy {
+            edit.remove_entry(Space::copies, &server_id(copy.server));
+        }
+        if let Some(work) = work.first() {
+            newer_work::settle(edit, work);
+        }
+        Ok(())
+    });
+    let token = app.replica.commit(batch).await?.token();
+    tracing::info!(space = %space.id(), id, by = %caller.user, "earlier files removed");
+    Ok(token)
+}

@@ -1,0 +1,183 @@
+//! The files that a space has set aside, among its backups: who sees, restores and removes them.
+
+use std::collections::BTreeSet;
+
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{Space, Volume},
+};
+use knot_facts::aside::removal_of_home;
+use knot_records::{AsideReason, AsideRecord, AsideSet, ServerStatus, VolumeStatus};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::{old_files::set_aside, patch, server_with_users, space_with_archived};
+use crate::api::fixture::{Client, HttpResponse, Server};
+
+/// The ids of archives on their engine.
+const ARCHIVES: [Uuid; 3] = [Uuid::from_u128(1), Uuid::from_u128(2), Uuid::from_u128(3)];
+
+/// Records that the present owner's disks were set aside together. A larger `time` is a later one, and makes the id.
+async fn record(server: &Server, space: Id<Space>, time: i64, disks: &[String]) -> String {
+    let (replica, subject) = (&server.replica, AsideRecord::subject(space));
+    let mut record: AsideRecord = replica.record(subject, replica.me()).unwrap_or_default();
+    let id = time.to_string().repeat(32);
+    record.add(AsideSet {
+        id: id.clone(),
+        reason: AsideReason::Moved,
+        owner: Some(replica.get(space).unwrap().owner()),
+        time: Some(Timestamp(time * 1_000)),
+        disks: disks.iter().cloned().collect(),
+        ..AsideSet::default()
+    });
+    record.homes.extend(disks.iter().filter(|name| name.starts_with("home")).cloned());
+    replica.publish_record(subject, &record).await.unwrap();
+    id
+}
+
+async fn list(client: &Client, space: Id<Space>) -> Vec<Value> {
+    let list = client.get(&format!("/spaces/{space}/backups")).await.ok();
+    list["backups"].as_array().unwrap().clone()
+}
+
+async fn restore(client: &Client, space: Id<Space>, id: &str, body: Value) -> HttpResponse {
+    client.post(&format!("/spaces/{space}/backups/{id}/restore"), body).await
+}
+
+/// Returns the pending requests, as `VOLUME=DISK`.
+fn requests(server: &Server, space: Id<Space>) -> Vec<String> {
+    let space = server.replica.get(space).unwrap();
+    let all = space.volume_restores.iter();
+    all.map(|(name, of)| format!("{name}={}", of.id.split_once('@').unwrap().0)).collect()
+}
+
+#[tokio::test]
+async fn the_owner_lists_restores_and_removes_sets() {
+    let (server, anna, bert) = server_with_users().await;
+    let (space, data) = space_with_archived(&server, &anna, &ARCHIVES).await;
+    let first = record(&server, space, 1, &[ARCHIVES[0].to_string()]).await;
+    let second = record(&server, space, 2, &[ARCHIVES[1].to_string()]).await;
+    let rows = list(&anna, space).await;
+    let reasons = Vec::from_iter(rows.iter().map(|row| row["reason"].clone()));
+    assert_eq!(reasons, ["moved", "moved", "unknown"]);
+    assert_eq!((&rows[0]["id"], &rows[0]["keeper"]), (&json!(second), &json!("alpha")));
+    assert_eq!(rows[2]["set_aside"]["volumes"][0]["engine_id"], json!(ARCHIVES[2]));
+    assert_eq!(anna.get("/volumes").await.ok()["volumes"].as_array().unwrap().len(), 1);
+
+    restore(&bert, space, &first, json!({})).await.problem("not_found");
+    restore(&anna, space, "latest", json!({})).await.problem("not_found");
+    restore(&anna, space, &first, json!({"name": "new"})).await.problem("not_found");
+    restore(&anna, space, &first, json!({"service": "db"})).await.problem("invalid_value");
+    for (id, archive) in [(&first, ARCHIVES[0]), (&second, ARCHIVES[1])] {
+        restore(&anna, space, &id[..12], json!({})).await.ok();
+        assert_eq!(requests(&server, space), [format!("data={archive}")]);
+    }
+    assert_eq!(list(&anna, space).await[0]["set_aside"]["requested"], true);
+
+    let path = format!("/spaces/{space}/backups/{second}");
+    bert.delete(&path).await.problem("not_found");
+    anna.delete(&path).await.ok();
+    let discarded = BTreeSet::from([ARCHIVES[1].to_string()]);
+    assert_eq!(server.replica.get(data).unwrap().discard, discarded);
+    assert!(requests(&server, space).is_empty());
+    assert_eq!(list(&anna, space).await.len(), 2);
+    anna.delete(&path).await.problem("not_found");
+
+    let old = ServerStatus { version: "0.4.0".to_owned(), ..ServerStatus::default() };
+    server.replica.publish_record(server.replica.me().document(), &old).await.unwrap();
+    restore(&anna, space, &first, json!({})).await.problem("not_supported");
+}
+
+#[tokio::test]
+async fn an_unused_volume_goes_only_into_one_in_use() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &[]).await;
+    let old = set_aside(&server, space, "old").await;
+    set_aside(&server, space, ".previous-1").await;
+    let rows = list(&anna, space).await;
+    assert_eq!(rows.len(), 1);
+    let id = rows[0]["id"].as_str().unwrap();
+    for volumes in [json!([]), json!(["old"]), json!(["old=old"]), json!(["none=data"])] {
+        restore(&anna, space, id, json!({"volumes": volumes})).await.problem("invalid_value");
+    }
+    restore(&anna, space, id, json!({"volumes": ["old=data"]})).await.ok();
+    assert_eq!(requests(&server, space), ["data=volumes/old"]);
+    anna.delete(&format!("/spaces/{space}/backups/{id}")).await.ok();
+    assert_eq!(server.replica.get(old).unwrap().discard.len(), 1);
+}
+
+#[tokio::test]
+async fn a_home_directory_returns_only_from_a_backup() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &ARCHIVES[..1]).await;
+    let id = record(&server, space, 1, &[ARCHIVES[0].to_string(), "home-1".to_owned()]).await;
+    let refused = restore(&anna, space, &id, json!({})).await.problem("not_found");
+    assert!(refused["detail"].to_string().contains("`--volume`"), "{refused}");
+    restore(&anna, space, &id, json!({"volumes": ["data"]})).await.ok();
+    anna.delete(&format!("/spaces/{space}/backups/{id}")).await.ok();
+    let request = removal_of_home(server.replica.me(), "home-1");
+    assert!(server.replica.get(space).unwrap().settled_copies.contains(&request));
+    assert!(list(&anna, space).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_guest_who_may_change_volumes_gets_no_set() {
+    let (server, anna, bert) = server_with_users().await;
+    let root = server.root().await;
+    let (space, _) = space_with_archived(&server, &anna, &ARCHIVES[..1]).await;
+    let id = record(&server, space, 1, &[ARCHIVES[0].to_string()]).await;
+    root.put("/roles/keeper", json!({"permissions": ["see-spaces", "change-spaces"]})).await.ok();
+    patch(&root, "/users/bert", json!({"roles": ["user", "keeper"]})).await.ok();
+    anna.post("/spaces/web/shares", json!({"user": "bert"})).await.ok();
+    assert!(list(&bert, space).await.is_empty());
+    for body in [json!({}), json!({"volumes": ["data"]}), json!({"name": "new"})] {
+        restore(&bert, space, &id, body).await.problem("not_found");
+    }
+    bert.delete(&format!("/spaces/{space}/backups/{id}")).await.problem("not_found");
+    restore(&anna, space, &id, json!({})).await.ok();
+}
+
+#[tokio::test]
+async fn a_new_owner_restores_only_what_was_set_aside_since() {
+    for is_undeleted in [false, true] {
+        let (server, anna, bert) = server_with_users().await;
+        let (mut space, _) = space_with_archived(&server, &anna, &ARCHIVES).await;
+        record(&server, space, 1, &[ARCHIVES[0].to_string()]).await;
+        anna.post("/spaces/web/transfer", json!({"user": "bert"})).await.ok();
+        bert.post("/spaces/web/accept", json!({})).await.ok();
+        let own = record(&server, space, 2, &[ARCHIVES[1].to_string()]).await;
+        if is_undeleted {
+            bert.delete("/spaces/web").await.ok();
+            let undeleted = bert.post("/spaces/web/undelete", json!({})).await.ok();
+            space = undeleted["id"].as_str().unwrap().parse().unwrap();
+            let archived = ARCHIVES.iter().map(Uuid::to_string).collect();
+            let status = VolumeStatus { archived, ..VolumeStatus::default() };
+            server.replica.publish_record(Volume::id_of(space, "data"), &status).await.unwrap();
+        }
+        let (root, rows) = (server.root().await, list(&bert, space).await);
+        assert_eq!((rows.len(), &rows[0]["refusal"]), (3, &Value::Null));
+        restore(&bert, space, &own, json!({})).await.ok();
+        // One set is anna's, and the owner of the other is unknown.
+        for row in &rows[1..] {
+            let id = row["id"].as_str().unwrap();
+            let refused = restore(&bert, space, id, json!({})).await.problem("forbidden");
+            assert_eq!(refused["detail"], row["refusal"]);
+            restore(&bert, space, id, json!({"name": "new"})).await.problem("forbidden");
+            restore(&root, space, id, json!({})).await.ok();
+            bert.delete(&format!("/spaces/{space}/backups/{id}")).await.ok();
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_archive_of_a_deleted_space_is_removed_by_its_engine_id() {
+    let (server, anna, bert) = server_with_users().await;
+    let (_, data) = space_with_archived(&server, &anna, &ARCHIVES[..1]).await;
+    anna.delete("/spaces/web").await.ok();
+    let path = |archive: Uuid| format!("/spaces/web/backups/{archive}");
+    bert.delete(&path(ARCHIVES[0])).await.problem("not_found");
+    anna.delete(&path(ARCHIVES[1])).await.problem("not_found");
+    anna.delete(&path(ARCHIVES[0])).await.ok();
+    assert!(server.replica.get(data).unwrap().discard.contains(&ARCHIVES[0].to_string()));
+}
