@@ -76,6 +76,7 @@ fn shared_engine_dev() {
     );
     assert_eq!((containers(&first).len(), containers(&second).len()), (1, 1));
     // The new home also deletes what the old one created.
+    let volumes = cluster.get(1, "/volumes").ok()["volumes"].as_array().unwrap().clone();
     let volume = volumes.iter().find(|volume| volume["space_id"] == first.as_str()).unwrap();
     let engine_id = volume["engine_id"].as_str().unwrap().to_owned();
     assert!(volume_exists(&engine_id));

@@ -158,7 +158,7 @@ impl Home {
             roots: [("volumes/data".to_owned(), 1)].into(),
             files: 1,
             owner: Some(space.owner()),
-            guests: space.numbered_shares(),
+            guests: guests::entitled(&server.replica, space.id(), space),
             ..Snapshot::default()
         });
         server
