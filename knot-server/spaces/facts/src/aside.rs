@@ -1,7 +1,7 @@
 //! Lists the files that a space no longer uses: archived volumes and home directories, and unused volumes.
 //!
 //! The records of volumes say which disks exist, and an [`AsideRecord`] says which belong together. So a disk without an
-//! entry there, as from an earlier release, is listed too. Previous changes are no part of this: users browse them.
+//! entry there, as from an earlier release, is listed too. Previous changes are not listed: users browse them.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -54,7 +54,7 @@ impl Disk {
         if self.is_unused { self.tree().to_string() } else { self.name.clone() }
     }
 
-    /// Returns its volume, if that is declared and is no system.
+    /// Returns its volume, if that is declared and is not a system.
     pub fn plain(&self) -> Option<&Doc<Volume>> {
         self.volume.as_ref().filter(|one| is_plain(one))
     }

@@ -33,7 +33,7 @@ pub struct BackupsTab {
     pub list: SpaceBackups,
     /// Whether the user may replace the space's files.
     pub may_replace: bool,
-    /// What the page shows instead of the list.
+    /// The backup that the page shows instead of the list.
     pub opened: Option<OpenedBackup>,
     /// Why the page shows the list instead of a backup.
     pub problem: Option<String>,
@@ -54,7 +54,7 @@ pub struct OpenedBackup {
     pub content: BackupContent,
 }
 
-/// What a backup has at a path.
+/// The content of a backup at a path.
 #[derive(Clone, Debug)]
 pub enum BackupContent {
     /// The volumes, at the top.

@@ -27,7 +27,7 @@ type Names = Vec<Vec<u8>>;
 /// Where the trees of a space's backups are in the space.
 #[derive(Debug, Default)]
 pub struct Paths {
-    /// The paths at which backups have trees.
+    /// The paths of the trees in backups.
     roots: BTreeSet<Names>,
     /// The tree at each mount point.
     mounts: BTreeMap<Names, Names>,

@@ -48,7 +48,7 @@ pub fn is_awaited(replica: &Replica, snapshot: &SnapshotRef) -> bool {
     spaces.any(|space| space.pending_fill().is_some() && source(&space.fill) == Some(snapshot))
 }
 
-/// What a server knows about the snapshots under one id of a space.
+/// A server's knowledge about the snapshots under one id of a space.
 pub struct Retention<'a> {
     replica: &'a Replica,
     id: Id<Space>,

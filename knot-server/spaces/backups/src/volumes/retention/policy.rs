@@ -25,7 +25,7 @@ pub(super) const MONTH: Duration = Duration::from_hours(30 * 24);
 /// Its count holds whatever the clocks say. Of any three of its snapshots, the outer ones are over a minute apart.
 const LAST_HOUR: Rule = Rule(LastHour, &[WithTrees], any, EachMinute, 125);
 
-/// What a place holds of a space.
+/// The rules of a place for the snapshots of a space.
 #[derive(Default)]
 pub(super) struct Policy {
     /// A place without rules is giving the space up.
@@ -119,7 +119,7 @@ impl Policy {
         Self { rules, ..Self::default() }
     }
 
-    /// For a space that needs no backups any more. Its loose volumes outlast it.
+    /// For a space that no longer needs backups. Its loose volumes outlast it.
     pub(super) fn ended() -> Self {
         Self { ignored: &[Latest, LeftBehind, Baseline, WayBack], ..Self::default() }
     }

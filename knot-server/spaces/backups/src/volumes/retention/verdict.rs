@@ -69,7 +69,7 @@ pub(super) fn reasons(
             limit.is_none_or(|(since, limit)| !has_passed(since, limit))
         });
     }
-    // What others judge may stay. But a place that gives the space up fills only the gaps of what is in use.
+    // Snapshots that others judge may stay. But a place that gives the space up fills only the gaps of what is in use.
     let stays = |one: &Snapshot| {
         let mut reasons = found.get(&one.reference).into_iter().flatten();
         match policy.rules.is_empty() {
