@@ -31,7 +31,7 @@ use knot_server_state::{
 use uuid::Uuid;
 
 use self::values::{Scope, invalid};
-use crate::{merge, templates::effects};
+use crate::merge;
 
 /// Maximum number of secrets of a user or a template.
 const MAX_SECRETS: usize = 100;
@@ -58,12 +58,6 @@ impl<'a> Vault<'a> {
             }
         };
         Ok(Self { app, caller, holder, basis })
-    }
-
-    /// Returns what another secret would do to existing spaces.
-    pub fn effects(self) -> Vec<String> {
-        let Holder::Template(template) = self.holder else { return Vec::new() };
-        Vec::from_iter(effects::of_new_secret(self.app, self.app.replica.get(template).as_slice()))
     }
 
     /// Adds a secret.

@@ -15,6 +15,7 @@ use knot_server_http::http::{
     list::ListQuery,
 };
 use knot_server_rules::secrets::{self, Vault, consent};
+use knot_server_rules::templates::effects::of_new_secret;
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -131,7 +132,9 @@ async fn add_to_template(
     Body(wanted): Body<AddSecret>,
 ) -> SecretResult {
     let vault = Vault::open(&app, &caller, Some(&template))?;
-    let (effects, secret) = (vault.effects(), vault.add(wanted).await?);
+    let template = find_template_of(&app, &caller, &template, Purpose::Writing)?;
+    let effects = Vec::from_iter(of_new_secret(&app, &[template]));
+    let secret = vault.add(wanted).await?;
     let shown = Secret { effects, ..secrets::show(&app, &secret).ok_or_else(Problem::internal)? };
     Ok(caller.answer((StatusCode::CREATED, Json(shown)), &document_token(&secret)))
 }
