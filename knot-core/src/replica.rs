@@ -47,6 +47,7 @@ mod token;
 mod trail;
 mod typed;
 mod undelete;
+mod views;
 mod wait;
 mod watch;
 pub(crate) mod witness;
@@ -92,7 +93,7 @@ use tokio::{
     time::Instant,
 };
 #[cfg(feature = "net")]
-pub(crate) use trail::Step;
+pub(crate) use trail::{Patcher, Step};
 pub use typed::Doc;
 pub use undelete::UndeleteError;
 pub use wait::Behind;

@@ -16,7 +16,7 @@ use knot_core::{
     wire,
 };
 use observing::{
-    CutOff, Hello, Item, Key, MAX_OBSERVER_FRAME, Members, Page, Patch, Update, Version,
+    CutOff, Hello, Item, Key, MAX_OBSERVER_FRAME, Members, Page, Patch, Summary, Update, Version,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -49,9 +49,9 @@ pub fn check(data: &[u8]) {
         let (before, mut after) = (view(), view());
         patch.apply(&mut after);
         for (from, to) in [(&before, &after), (&after, &before)] {
-            let mut patched = from.clone();
-            Patch::between(DOC, (&[], from), (&[], to)).apply(&mut patched);
-            assert_eq!(patched, *to);
+            let (mut patched, mut summary) = (from.clone(), Summary::of(&from.fields));
+            Patch::between(DOC, (&[], from), (&[], to), None, &mut summary).apply(&mut patched);
+            assert_eq!((&patched, summary), (to, Summary::of(&to.fields)));
         }
     }
     if let Ok(ticket) = String::from_utf8_lossy(data).parse::<ObserverTicket>() {
@@ -74,7 +74,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     };
     let fields = [("uses".to_owned(), Scalar::Int(1))].into();
     let later = View { fields, conflicts: [("uses".to_owned(), Vec::new())].into(), unapplied: 1 };
-    let patch = Patch::between(DOC, (&heads, &view()), (&[ChangeHash([2; 32])], &later));
+    let (next, mut summary) = ([ChangeHash([2; 32])], Summary::of(&view().fields));
+    let patch = Patch::between(DOC, (&heads, &view()), (&next, &later), None, &mut summary);
     let deleted_by = Author::Server(server(1));
     let items = [
         Item::Document { doc: DOC, heads, view: Arc::new(view()) },
@@ -94,6 +95,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         live: [DOC.kind].into(),
         fields: vec!["flag.on\0Field<bool>\0false".to_owned()],
         patches: true,
+        hashes: true,
     }));
     seeds.push(encoded(&Update::Live {
         subject: DOC,

@@ -87,6 +87,7 @@ impl Observers {
         let (session, access) =
             Session::accept(replica, condition.clone(), connection, grant, key).await?;
         feed.patch(&access.kinds);
+        let _subscribed = session.needs_sums.then(|| feed.old_observers.subscribe());
         let withdrawn = async {
             loop {
                 access.check(replica)?;

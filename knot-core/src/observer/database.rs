@@ -21,7 +21,7 @@ use crate::{
     net::ObserverTicket,
     record::Record,
     store::sqlite::{Rewrite, error_code, run_statements},
-    sync::observing::{Item, Key, Members, Patch, Rules},
+    sync::observing::{Item, Key, Members, Patch, Patches, Rules},
     wire,
 };
 
@@ -63,9 +63,6 @@ const APPEND: &str = "
 
 /// The size in bytes below which a document is always written whole, because that costs no more than a patch.
 const MIN_PATCHED_LEN: u32 = 16 << 10;
-
-/// The patches that lead from the stored state of each document to the new one.
-pub(super) type Patches = BTreeMap<Key, Vec<Patch>>;
 
 type Failure = Box<dyn StdError + Send + Sync>;
 

@@ -72,8 +72,8 @@ impl Dialler {
     ) -> Result<(SendStream, RecvStream), Refusal> {
         let (mut send, receive) = connection.open_bi().await?;
         let kinds = self.holdings.lock().await.declared().clone();
-        let hello =
-            Hello { kinds, live: self.live.clone(), fields: self.fields.clone(), patches: true };
+        let (live, fields) = (self.live.clone(), self.fields.clone());
+        let hello = Hello { kinds, live, fields, patches: true, hashes: true };
         wire::write_frame(&mut send, &hello, MAX_OBSERVER_FRAME).await.map_err(unavailable)?;
         Ok((send, receive))
     }

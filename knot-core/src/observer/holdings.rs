@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    database::{Database, Patches, State},
+    database::{Database, State},
     status::Error,
 };
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
     net::{ObserverTicket, observers::Refusal},
     replica::{Observed, Replica},
     schema::Schema,
-    sync::observing::{Item, Key, Members, Page, Patch, Rules, Update, Version, checksum},
+    sync::observing::{Item, Key, Members, Page, Patch, Patches, Rules, Update, Version},
 };
 
 /// Maximum number of items in a page.
@@ -40,7 +40,7 @@ pub(super) struct Holdings {
     forgets_members: bool,
     /// A patch has not fitted these kinds. The next comparison replaces their views.
     diverged: BTreeSet<Kind>,
-    /// A patch of the current member has fitted these documents. So its later ones fit too, without a checksum.
+    /// A patch of the current member has fitted these live documents. So its later ones fit too, without a check.
     fitting: BTreeSet<Key>,
 }
 
@@ -220,7 +220,7 @@ impl Holdings {
         for (key, applied) in &patches {
             if let Some(Item::Document { view, .. }) = items.get(key)
                 && !self.fitting.contains(key)
-                && applied.last().is_some_and(|last| last.sum != checksum(&view.fields))
+                && applied.last().is_some_and(|last| !last.leads_to(&view.fields))
             {
                 self.diverged.insert(key.kind());
                 return Err(Refusal::Unavailable(format!(
@@ -248,9 +248,9 @@ impl Holdings {
             let committed = database.commit((&items, &patches), &forgotten, state.as_ref());
             committed.map_err(|error| Refusal::Unavailable(error.to_string()))?;
         }
-        self.observed.show(items, &forgotten);
+        self.observed.show_patched(items, &patches, &forgotten);
         self.fitting.extend(patches.into_keys());
-        replaced.iter().for_each(|key| _ = self.fitting.remove(key));
+        replaced.iter().chain(&forgotten).for_each(|key| _ = self.fitting.remove(key));
         if is_compared {
             (self.unconfirmed, self.forgets_members) = (None, false);
             self.diverged.clear();
@@ -265,13 +265,13 @@ impl Holdings {
     /// begins at another state.
     fn patch(&self, items: &mut BTreeMap<Key, Item>, patch: &Patch) -> bool {
         let key = Key::Document(patch.doc);
-        let is_base =
-            |item: &Item| matches!(item, Item::Document { heads, .. } if *heads == patch.base);
         if !items.contains_key(&key) {
-            items.extend(self.replica().item(key).filter(is_base).map(|shown| (key, shown)));
+            items.extend(self.observed.copy(patch.doc, &patch.base).map(|copy| (key, copy)));
         }
-        let held = items.get_mut(&key).filter(|item| is_base(item));
-        let Some(Item::Document { heads, view, .. }) = held else { return false };
+        let Some(Item::Document { heads, view, .. }) = items.get_mut(&key) else { return false };
+        if *heads != patch.base {
+            return false;
+        }
         heads.clone_from(&patch.heads);
         patch.apply(Arc::make_mut(view));
         true
@@ -316,3 +316,6 @@ fn with_ticket(stored: Option<State>, ticket: Option<ObserverTicket>) -> Result<
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -27,7 +27,6 @@ mod shown;
 mod snapshot;
 mod suspended;
 mod unseen_creations;
-mod views;
 
 use std::{
     collections::BTreeSet,
@@ -52,7 +51,6 @@ use searches::Searches;
 pub(crate) use searches::{Progress, Sought};
 pub(crate) use shown::Shown;
 use tokio_util::sync::DropGuard;
-use views::Views;
 
 use super::{
     CommitError, EditError, Precondition,
@@ -60,6 +58,7 @@ use super::{
     index::{Entry, Index},
     memo,
     steady::Reading,
+    views::Views,
     watch::Changed,
 };
 use crate::{

@@ -3,26 +3,31 @@
 
 use std::{
     cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound,
     sync::{Arc, atomic::Ordering::SeqCst},
 };
 
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{
     Changed, Replica,
-    index::{Earlier, Entry, Index},
+    index::{Entry, Index},
+    views::Views,
 };
 use crate::{
     clock::Timestamp,
     id::{ChangeHash, DocId, Kind, ServerId},
-    schema::Schema,
-    sync::observing::{Item, Key, Version, differences},
+    schema::{ChangedKeys, Schema, View},
+    sync::observing::{Item, Key, Patch, Patches, Version, differences},
 };
 
 const FIRST_SERVER: ServerId = ServerId(Uuid::nil());
 const LAST_SERVER: ServerId = ServerId(Uuid::max());
+
+/// The number of documents for which an observer keeps a spare view. Each doubles the memory of its document.
+const MAX_SPARES: usize = 64;
 
 /// How a replica's version of an item relates to an observer's.
 pub(crate) enum Comparison<'a> {
@@ -158,43 +163,104 @@ fn keys_of<K: Ord + Copy, V>(
 
 /// A read-only replica that shows the items that it is given.
 #[derive(Debug)]
-pub(crate) struct Observed(Replica);
+pub(crate) struct Observed {
+    replica: Replica,
+    spares: Mutex<Spares>,
+}
+
+/// The spare views of the documents that were patched last.
+#[derive(Debug, Default)]
+struct Spares {
+    views: Views,
+    /// Oldest first.
+    order: VecDeque<DocId>,
+}
+
+impl Spares {
+    fn keep(&mut self, doc: DocId, view: Arc<View>, stale: ChangedKeys, of: &Entry) {
+        self.order.retain(|other| *other != doc);
+        if self.order.len() == MAX_SPARES
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.views.forget(oldest);
+        }
+        self.order.push_back(doc);
+        self.views.keep(doc, view, stale, of);
+    }
+}
 
 impl Observed {
     pub(crate) fn new(schema: Schema) -> Self {
-        Self(Replica::reader(FIRST_SERVER, 0, schema, Arc::default()))
+        let replica = Replica::reader(FIRST_SERVER, 0, schema, Arc::default());
+        Self { replica, spares: Mutex::default() }
     }
 
     pub(crate) fn replica(&self) -> &Replica {
-        &self.0
+        &self.replica
     }
 
-    /// Returns the state from which the typed value of a document with a text follows.
-    fn earlier(&self, item: &Item) -> Option<(DocId, Earlier)> {
-        let Item::Document { doc, view, .. } = item else { return None };
-        let shown = || self.0.shown.read(|index| index.documents.get(doc).cloned());
-        let before = self.0.schema.has_text(doc.kind).then(shown)??;
-        let keys = differences(&before.view.to_arc().fields, &view.fields).into_keys();
-        Some((*doc, before.before(&keys.map(Arc::from).collect())?))
+    /// Returns a copy of a document to apply patches to, if it is shown with these heads.
+    pub(crate) fn copy(&self, doc: DocId, heads: &[ChangeHash]) -> Option<Item> {
+        let entry = self.shown(doc).filter(|entry| *entry.heads == *heads)?;
+        let view = self.spares.lock().views.copy(doc, &entry);
+        Some(Item::Document { doc, heads: heads.to_vec(), view })
+    }
+
+    fn shown(&self, doc: DocId) -> Option<Entry> {
+        self.replica.shown.read(|index| live(index, doc).cloned())
+    }
+
+    /// Returns the next entry of a document. If patches have led to it, the shown view becomes its spare.
+    fn next(&self, item: &Item, patches: &Patches) -> Option<(DocId, Entry)> {
+        let Item::Document { doc, heads, view } = item else { return None };
+        let (doc, schema) = (*doc, &self.replica.schema);
+        let entry = Entry::new(doc.kind, schema, heads.clone(), Arc::clone(view)).packed();
+        let Some(before) = self.shown(doc) else { return Some((doc, entry)) };
+        let patched: Option<ChangedKeys> = patches
+            .get(&item.key())
+            .map(|all| all.iter().flat_map(Patch::keys).map(Arc::from).collect());
+        let earlier = match &patched {
+            _ if !schema.has_text(doc.kind) => None,
+            Some(keys) => before.before(keys),
+            None => {
+                let changed = differences(&before.view.to_arc().fields, &view.fields, None);
+                before.before(&changed.into_keys().map(Arc::from).collect())
+            }
+        };
+        // A packed view is small, and decoding it creates the copy.
+        if let Some(keys) = patched.filter(|_| entry.view.plain().is_some()) {
+            self.spares.lock().keep(doc, before.view.into_arc(), keys, &entry);
+        }
+        Some((doc, entry.after(earlier)))
     }
 
     /// Shows these items in place of any others with their keys, and removes the `forgotten` ones.
     pub(crate) fn show(&self, items: Vec<Item>, forgotten: &[Key]) {
+        self.show_patched(items, &Patches::new(), forgotten);
+    }
+
+    /// Like [`Observed::show`], if `patches` have led from some shown documents to their items.
+    pub(crate) fn show_patched(&self, items: Vec<Item>, patches: &Patches, forgotten: &[Key]) {
         let keys = items.iter().map(Item::key).chain(forgotten.iter().copied());
-        let changed = keys.map(|key| match key {
-            Key::Document(doc) => Changed::Document(doc),
-            Key::Record(subject, _) => Changed::Record(subject),
-        });
-        let (changed, now) = (changed.collect(), Timestamp::now());
-        let mut earlier = BTreeMap::from_iter(items.iter().filter_map(|item| self.earlier(item)));
-        self.0.shown.show(&changed, |index| {
+        let mut changed = BTreeSet::new();
+        for key in keys {
+            changed.insert(match key {
+                Key::Document(doc) => {
+                    self.spares.lock().views.forget(doc);
+                    Changed::Document(doc)
+                }
+                Key::Record(subject, _) => Changed::Record(subject),
+            });
+        }
+        let mut next =
+            BTreeMap::from_iter(items.iter().filter_map(|item| self.next(item, patches)));
+        let now = Timestamp::now();
+        self.replica.shown.show(&changed, |index| {
             for item in items {
                 match item {
-                    Item::Document { doc, heads, view } => {
-                        let earlier = earlier.remove(&doc);
+                    Item::Document { doc, .. } => {
                         forget(index, doc);
-                        let entry = Entry::new(doc.kind, &self.0.schema, heads, view).packed();
-                        index.documents.insert(doc, entry.after(earlier));
+                        index.documents.extend(next.remove_entry(&doc));
                     }
                     Item::Deleted(tombstone) => {
                         index.delete(tombstone, now);
@@ -217,7 +283,7 @@ impl Observed {
 
 impl Drop for Observed {
     fn drop(&mut self) {
-        self.0.shown.stopped.cancel();
+        self.replica.shown.stopped.cancel();
     }
 }
 

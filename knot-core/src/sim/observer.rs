@@ -7,7 +7,7 @@ use crate::{
     id::Kind,
     replica::{Comparison, Core, Observed, Replica},
     schema::{Schema, View},
-    sync::observing::{Item, Key, Patch},
+    sync::observing::{Item, Key, Patch, Summary},
 };
 
 pub(super) struct Observer {
@@ -67,9 +67,10 @@ impl Observer {
                 && let Some(Item::Document { heads: base, view: held, .. }) =
                     self.replica().item(item.key())
             {
-                let mut patched = View::clone(&held);
-                Patch::between(*doc, (&base, &held), (heads, view)).apply(&mut patched);
-                if patched != **view {
+                let (mut patched, mut summary) = (View::clone(&held), Summary::of(&held.fields));
+                let patch = Patch::between(*doc, (&base, &held), (heads, view), None, &mut summary);
+                patch.apply(&mut patched);
+                if patched != **view || !patch.leads_to(&patched.fields) {
                     let message = format!("a patch of {doc} gives {patched:#?}, not {view:#?}");
                     return Err(Failure::new(message));
                 }

@@ -22,7 +22,7 @@ use crate::{
     KeyFingerprint,
     id::{ChangeHash, DocId, Kind, ServerId},
     record::{Record, Tombstone},
-    schema::{Conflict, Fields, MergeRule, Scalar, View},
+    schema::{ChangedKeys, Conflict, Fields, MergeRule, Scalar, View},
     wire,
 };
 
@@ -58,6 +58,9 @@ pub(crate) struct Hello {
     /// Whether it accepts [`Update::Patch`]. Members refuse an observer that does not.
     #[serde(default)]
     pub(crate) patches: bool,
+    /// Whether it checks a patch by its `hash`. Observers of 0.4.0 need the `sum`.
+    #[serde(default)]
+    pub(crate) hashes: bool,
 }
 
 /// The name of an item. All documents sort before all records.
@@ -161,26 +164,59 @@ pub(crate) struct Patch {
     fields: Differences<Scalar>,
     conflicts: Differences<Conflict>,
     unapplied: usize,
-    /// The [`checksum`] of the resulting fields.
-    pub(crate) sum: u64,
+    /// The hash in the [`Summary`] of the resulting fields. Members of 0.4.0 send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    hash: Option<u64>,
+    /// The [`checksum`] of all resulting fields, or 0 while no observer of 0.4.0 is connected.
+    sum: u64,
 }
 
+/// The patches that lead from the stored state of each document to the new one.
+pub(crate) type Patches = BTreeMap<Key, Vec<Patch>>;
+
 impl Patch {
-    /// Returns the patch from one state to another, each given as heads and view.
+    /// Returns the patch from one state to another, each given as heads and view. `keys` are those in which the views
+    /// may differ, if they are known. Changes the `summary` of the first state into that of the second.
     pub(crate) fn between(
         doc: DocId,
         (base, before): (&[ChangeHash], &View),
         (heads, after): (&[ChangeHash], &View),
+        keys: Option<&ChangedKeys>,
+        summary: &mut Summary,
     ) -> Self {
+        let fields = differences(&before.fields, &after.fields, keys);
+        for (key, value) in &fields {
+            summary.replace(key, before.fields.get(key), value.as_ref());
+        }
         Self {
             doc,
             base: base.to_vec(),
             heads: heads.to_vec(),
-            fields: differences(&before.fields, &after.fields),
-            conflicts: differences(&before.conflicts, &after.conflicts),
+            fields,
+            conflicts: differences(&before.conflicts, &after.conflicts, keys),
             unapplied: after.unapplied,
-            sum: checksum(&after.fields),
+            hash: Some(summary.hash),
+            sum: 0,
         }
+    }
+
+    /// Lets observers of 0.4.0 check the patch too. That reads all resulting fields.
+    pub(crate) fn add_sum(&mut self, fields: &Fields) {
+        self.sum = checksum(fields).0;
+    }
+
+    /// Returns whether the patch has led its member to these fields. Members with different declarations can merge
+    /// the same changes differently, so equal heads do not prove that.
+    pub(crate) fn leads_to(&self, fields: &Fields) -> bool {
+        match self.hash {
+            Some(hash) => hash == Summary::of(fields).hash,
+            None => self.sum == checksum(fields).0,
+        }
+    }
+
+    /// Returns the keys whose values or conflicts the patch changes.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.fields.keys().chain(self.conflicts.keys()).map(String::as_str)
     }
 
     /// Changes the view at `base` into that at `heads`.
@@ -191,11 +227,40 @@ impl Patch {
     }
 }
 
-/// Returns the keys that differ between two maps, each with its later value.
+/// The hash and the size of a document's fields. Each key counts separately, so an edit can update both.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Summary {
+    /// The XOR of the [`checksum`] of each pair of key and value.
+    hash: u64,
+    /// The total size of the encoded pairs, in bytes.
+    pub(crate) len: usize,
+}
+
+impl Summary {
+    pub(crate) fn of(fields: &Fields) -> Self {
+        let mut summary = Self::default();
+        fields.iter().for_each(|(key, value)| summary.replace(key, None, Some(value)));
+        summary
+    }
+
+    fn replace(&mut self, key: &str, old: Option<&Scalar>, new: Option<&Scalar>) {
+        let [(old_hash, old_len), (new_hash, new_len)] =
+            [old, new].map(|value| value.map_or((0, 0), |value| checksum(&(key, value))));
+        self.hash ^= old_hash ^ new_hash;
+        self.len = (self.len + new_len).saturating_sub(old_len);
+    }
+}
+
+/// Returns the keys that differ between two maps, each with its later value. Given `keys`, it compares only these.
 pub(crate) fn differences<T: Clone + PartialEq>(
     before: &BTreeMap<String, T>,
     after: &BTreeMap<String, T>,
+    keys: Option<&ChangedKeys>,
 ) -> Differences<T> {
+    if let Some(keys) = keys {
+        let keys = keys.iter().map(|key| &**key).filter(|key| before.get(*key) != after.get(*key));
+        return keys.map(|key| (key.to_owned(), after.get(key).cloned())).collect();
+    }
     let (mut before, mut found) = (before.iter().peekable(), Differences::new());
     for (key, value) in after {
         while let Some((removed, _)) = before.next_if(|(old, _)| *old < key) {
@@ -218,11 +283,11 @@ fn apply<T: Clone>(differences: &Differences<T>, map: &mut BTreeMap<String, T>) 
     }
 }
 
-/// Returns the first eight bytes of the SHA-256 of the encoded fields. Members with different declarations can merge
-/// the same changes differently, so equal heads do not prove that a patch fits.
-pub(crate) fn checksum(fields: &Fields) -> u64 {
-    let hash: [u8; 32] = Sha256::digest(wire::encode(fields).unwrap_or_default()).into();
-    u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default())
+/// Encodes a value. Returns the first eight bytes of the encoding's SHA-256, and the encoding's length.
+fn checksum(value: &impl Serialize) -> (u64, usize) {
+    let bytes = wire::encode(value).unwrap_or_default();
+    let hash: [u8; 32] = Sha256::digest(&bytes).into();
+    (u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()), bytes.len())
 }
 
 /// Why a member may miss changes of other members. The variants are those of its status.
@@ -312,6 +377,28 @@ mod tests {
         assert!(!is_valid(&[key("flag", 3), key("flag", 2)], Version::Deleted, true));
         assert!(!is_valid(&[key("user", 2)], Version::Deleted, true));
         assert!(!is_valid(&[key("flag", 2)], Version::Record(1, 1), true));
+    }
+
+    #[test]
+    fn a_patch_of_either_release_leads_only_to_the_fields_of_its_member() {
+        let view = |pairs: &[(&str, i64)]| View {
+            fields: pairs.iter().map(|(key, n)| ((*key).to_owned(), Scalar::Int(*n))).collect(),
+            ..View::default()
+        };
+        let doc = DocId { kind: Kind::new("flag"), uuid: Uuid::nil() };
+        let before = view(&[("a", 1), ("b", 2), ("c", 3)]);
+        let after = view(&[("b", 2), ("c", 300), ("d", 5)]);
+        let swapped = view(&[("b", 5), ("c", 300), ("d", 2)]);
+        let mut summary = Summary::of(&before.fields);
+        let new = Patch::between(doc, (&[], &before), (&[], &after), None, &mut summary);
+        assert_eq!(summary, Summary::of(&after.fields));
+        let mut old = Patch { hash: None, ..new.clone() };
+        old.add_sum(&after.fields);
+        for patch in [new, old] {
+            let patch: Patch = wire::decode(&wire::encode(&patch).unwrap()).unwrap();
+            assert!(patch.leads_to(&after.fields));
+            assert!(!patch.leads_to(&before.fields) && !patch.leads_to(&swapped.fields));
+        }
     }
 
     #[test]

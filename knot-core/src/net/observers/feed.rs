@@ -16,7 +16,7 @@ use super::grant::ObserverGrant;
 use crate::{
     id::Kind,
     net::scheduler::Scheduler,
-    replica::{Changed, Replica, Step},
+    replica::{Changed, Patcher, Replica, Step},
     schema::Entity as _,
     sync::observing::{MAX_MEMBER_FRAME, Update},
     wire,
@@ -38,18 +38,24 @@ pub(super) struct Change {
 /// The patches of one document since its previous [`Change`].
 pub(super) struct Patches {
     pub(super) frames: Vec<u8>,
-    /// See [`Step::document_len`].
+    /// About the encoded size of the resulting document, in bytes.
     document_len: usize,
     _room: OwnedSemaphorePermit,
 }
 
 impl Patches {
     /// Returns `None` if the document is shorter than its patches, or if they do not fit into the queue.
-    fn encode(steps: &[Step], room: &Arc<Semaphore>) -> Option<Self> {
-        let (mut frames, document_len) = (Vec::new(), steps.last().map_or(0, Step::document_len));
+    fn encode(
+        steps: Vec<Step>,
+        patcher: &mut Patcher,
+        needs_sums: bool,
+        room: &Arc<Semaphore>,
+    ) -> Option<Self> {
+        let (mut frames, mut document_len) = (Vec::new(), 0);
         for step in steps {
-            let update = Update::Patch { patch: step.to_patch() };
-            frames.extend(wire::encode_frame(&update, MAX_MEMBER_FRAME).ok()?);
+            let (patch, len) = patcher.patch(&step, needs_sums);
+            document_len = len;
+            frames.extend(wire::encode_frame(&Update::Patch { patch }, MAX_MEMBER_FRAME).ok()?);
             if frames.len() > document_len {
                 return None;
             }
@@ -71,6 +77,8 @@ pub(super) struct Feed {
     pub(super) changes: broadcast::Sender<Change>,
     /// Signals each change of a grant, also to sessions that wait for their observer.
     pub(super) grants: watch::Sender<()>,
+    /// Each observer of 0.4.0 subscribes before its comparison. It skips the earlier patches, which lack its checksum.
+    pub(super) old_observers: watch::Sender<()>,
     /// An observer has asked for patches of these kinds.
     patched: Arc<Mutex<BTreeSet<Kind>>>,
 }
@@ -81,12 +89,14 @@ impl Feed {
         let feed = Self {
             changes: broadcast::Sender::new(QUEUE_LEN),
             grants: watch::Sender::new(()),
+            old_observers: watch::Sender::new(()),
             patched: Arc::default(),
         };
-        let Self { changes, grants, patched } = feed.clone();
+        let Self { changes, grants, old_observers, patched } = feed.clone();
         let (trail, mut watch) = (replica.trail(), replica.watch(&[]));
         let room = Arc::new(Semaphore::new(MAX_PATCH_BYTES));
         let pass_on = stop.run_until_cancelled_owned(async move {
+            let mut patcher = Patcher::default();
             loop {
                 let (subject, mut patches) = (watch.next().await, None);
                 if let Changed::Document(doc) = subject {
@@ -97,7 +107,10 @@ impl Feed {
                         changes.receiver_count() > 0 && patched.lock().contains(&doc.kind);
                     let steps =
                         trail.as_ref().and_then(|trail| trail.take(doc)).filter(|_| is_wanted);
-                    patches = steps.and_then(|steps| Patches::encode(&steps, &room)).map(Arc::new);
+                    // Read after the steps, so that it covers each commit after a subscription.
+                    let needs_sums = old_observers.receiver_count() > 0;
+                    let encode = |steps| Patches::encode(steps, &mut patcher, needs_sums, &room);
+                    patches = steps.and_then(encode).map(Arc::new);
                 }
                 // Fails only while there is no observer.
                 changes.send(Change { subject, patches }).ok();

@@ -58,6 +58,8 @@ pub(super) struct Session<'a> {
     /// The last condition that was sent to the observer.
     cut_off: Option<CutOff>,
     access: Access,
+    /// See [`Hello::hashes`].
+    pub(super) needs_sums: bool,
     send: SendStream,
     receive: RecvStream,
     /// Frames that are not written yet.
@@ -92,6 +94,7 @@ impl<'a> Session<'a> {
             condition,
             cut_off: None,
             access: access.clone(),
+            needs_sums: !hello.hashes,
             send,
             receive,
             buffer: Vec::new(),

@@ -56,7 +56,7 @@ impl Core {
             }
             for (doc, entry) in &batch.entries {
                 #[cfg(feature = "net")]
-                self.shown.trail.note(*doc, index.documents.get(doc), entry);
+                self.shown.trail.note(*doc, index.documents.get(doc), entry, &self.views);
                 index.put(*doc, entry.clone(), self.wall);
                 changed.insert(Changed::Document(*doc));
             }

@@ -21,7 +21,7 @@ use knot_core::{
     sim::quic::{Cluster, NetworkConditions, Storage},
     wire,
 };
-use quinn::{Connection, ConnectionError, Endpoint, TokioRuntime};
+use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, TokioRuntime};
 use tokio::time::{sleep, timeout};
 
 entity! {
@@ -152,6 +152,30 @@ impl Site {
         let runtime = Arc::new(TokioRuntime);
         let endpoint = Endpoint::new_with_abstract_socket(tls::endpoint(), None, socket, runtime);
         dial(&endpoint.unwrap(), self.0.address(0).unwrap(), ticket, protocol).await
+    }
+
+    /// Sends the frames of an empty observer of 0.4.0 that asks for flags.
+    pub(super) async fn ask_for_flags(
+        &self,
+        ticket: &ObserverTicket,
+        port: u16,
+    ) -> (Connection, SendStream, RecvStream) {
+        #[derive(serde::Serialize)]
+        struct Hello {
+            kinds: BTreeMap<&'static str, BTreeMap<String, String>>,
+            patches: bool,
+        }
+        #[derive(serde::Serialize)]
+        struct Page {
+            held: [u8; 0],
+            is_last: bool,
+        }
+        let connection = self.dial(ticket, b"knot-observer/1", port).await.unwrap();
+        let (mut send, receive) = connection.open_bi().await.unwrap();
+        let hello = Hello { kinds: [("flag", BTreeMap::new())].into(), patches: true };
+        wire::write_frame(&mut send, &hello, 1_000).await.unwrap();
+        wire::write_frame(&mut send, &Page { held: [], is_last: true }, 1_000).await.unwrap();
+        (connection, send, receive)
     }
 }
 

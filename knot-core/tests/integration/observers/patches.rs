@@ -1,13 +1,16 @@
 //! Observers receive the keys that have changed.
 
+use std::collections::BTreeMap;
+
 use knot_core::{
     net::ObserverGrant,
     prelude::*,
     schema::Schema,
     sim::quic::{self, NetworkConditions, Storage},
+    wire,
 };
 use tempfile::tempdir;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::fixture::{Flag, PATIENCE, SECOND, Site, eventually, shows};
 
@@ -131,6 +134,37 @@ fn an_observer_that_joins_during_edits_skips_the_patches_of_earlier_states() {
         site.set(0, "dark", 41).await;
         shows(&observer, &[("dark", 41)]).await;
         assert!(!statuses.has_changed().unwrap(), "each patch that was applied has fitted");
+    });
+}
+
+#[test]
+fn an_observer_of_0_4_0_gets_the_checksum_of_all_fields() {
+    #[derive(serde::Deserialize)]
+    struct Frame {
+        patch: Option<Summed>,
+    }
+    #[derive(serde::Deserialize)]
+    struct Summed {
+        sum: u64,
+    }
+    quic::run(async {
+        let site = Site::new(1).await;
+        site.flags(0).upsert("dark", |flag| flag.note = "x".repeat(2_000)).await.unwrap();
+        let (_connection, _send, mut receive) = site.ask_for_flags(&site.invite().await, 2).await;
+        let mut next = async |variant: &str| loop {
+            let read = wire::read_frame::<_, BTreeMap<String, Frame>>(&mut receive, 10_000).await;
+            if let Some(frame) = read.unwrap().unwrap().remove(variant) {
+                break frame;
+            }
+        };
+        timeout(PATIENCE, next("Compared")).await.unwrap();
+        site.set(0, "dark", 1).await;
+        let patch = timeout(PATIENCE, next("Patch")).await.unwrap().patch.unwrap();
+        let fields = wire::encode(site.flags(0).get("dark").unwrap().fields()).unwrap();
+        assert_eq!(
+            patch.sum.to_be_bytes()[..],
+            <sha2::Sha256 as sha2::Digest>::digest(&fields)[..8]
+        );
     });
 }
 

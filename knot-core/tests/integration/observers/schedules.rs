@@ -11,7 +11,6 @@ use knot_core::{
     wire,
 };
 use quinn::ConnectionError;
-use serde::Serialize;
 use tempfile::tempdir;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -153,16 +152,6 @@ fn an_observer_that_takes_no_patches_is_refused() {
 
 #[test]
 fn stalled_observer_costs_bounded_memory() {
-    #[derive(Serialize)]
-    struct Hello {
-        kinds: BTreeMap<&'static str, BTreeMap<String, String>>,
-        patches: bool,
-    }
-    #[derive(Serialize)]
-    struct Page {
-        held: [u8; 0],
-        is_last: bool,
-    }
     quic::run(async {
         let site = Site::new(1).await;
         let ticket = site.invite().await;
@@ -171,11 +160,7 @@ fn stalled_observer_costs_bounded_memory() {
         let healthy = site.place(Observer::in_memory().with::<Flag>(), 1);
         let healthy = healthy.join(&ticket.to_string()).await.unwrap();
         // This one asks for everything, and reads nothing.
-        let stalled = site.dial(&ticket, b"knot-observer/1", 2).await.unwrap();
-        let (mut send, _unread) = stalled.open_bi().await.unwrap();
-        let hello = Hello { kinds: [("flag", BTreeMap::new())].into(), patches: true };
-        wire::write_frame(&mut send, &hello, 1_000).await.unwrap();
-        wire::write_frame(&mut send, &Page { held: [], is_last: true }, 1_000).await.unwrap();
+        let (stalled, _send, _unread) = site.ask_for_flags(&ticket, 2).await;
         assert!(eventually(|| site.grants(0).connected() == 2).await);
 
         // No virtual time passes during these writes, so both fall out of the member's queue.

@@ -62,6 +62,12 @@ impl Server {
         self.document.compact();
     }
 
+    /// Returns an earlier view after reading its changed keys again, if these are known.
+    fn follow(&self, before: &Entry) -> Option<View> {
+        let keys = self.views.changed(DOC, before, self.entry.as_ref()?)?.iter().map(|key| &**key);
+        Some(self.document.refreshed(DOC.kind, &schema(), (*before.view).clone(), keys))
+    }
+
     fn view(&self) -> Arc<View> {
         self.entry.as_ref().unwrap().view.to_arc()
     }
@@ -104,6 +110,7 @@ proptest! {
             // The view belongs to the batch alone, is shown, or is also kept by a reader.
             let shown = (shared > 0).then(|| servers[at].view());
             readers.extend(shown.iter().filter(|_| shared > 1).map(|v| (v.clone(), (**v).clone())));
+            let before = servers[at].entry.clone().filter(|_| shared > 0);
             match step {
                 Step::Edit(puts) => {
                     let scalar = |value: Option<i64>| value.map_or(Scalar::Null, Scalar::Int);
@@ -117,6 +124,9 @@ proptest! {
             }
             let full = servers[at].document.view(DOC.kind, &schema());
             prop_assert_eq!(&*servers[at].view(), &full);
+            if let Some(followed) = before.and_then(|before| servers[at].follow(&before)) {
+                prop_assert_eq!(&followed, &full);
+            }
         }
         prop_assert!(readers.iter().all(|(kept, as_read)| **kept == *as_read));
     }
@@ -154,11 +164,12 @@ fn assert_alternates(keys: usize) {
     let mut addresses = Vec::new();
     for n in 1..=6 {
         sender.edit([("name".to_owned(), Scalar::Text(n.to_string()))].into());
-        let shown = receiver.view();
+        let (shown, before) = (receiver.view(), receiver.entry.clone().unwrap());
         receiver.receive(&sender.stored.changes[n..], layering);
         assert_ne!(shown.fields.get("name"), receiver.view().fields.get("name"));
         assert_eq!(receiver.views.0[&DOC].stale.len(), 1);
         assert!(Arc::ptr_eq(&receiver.views.0[&DOC].view, &shown));
+        assert_eq!(receiver.follow(&before).as_ref(), Some(&*receiver.view()));
         addresses.push(address(&receiver.view()));
     }
     assert_eq!(addresses[..4], addresses[2..]);
