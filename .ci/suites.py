@@ -3,12 +3,14 @@
 import os
 import subprocess
 import tomllib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 RECENT_SECONDS = 3 * 60 * 60
 # How long the suites of a run may take together. A longer suite runs alone.
 TURN_SECONDS = 600
+# The tests that run often are dealt into this many parts, and a run has one of them.
+PARTS = 5
 
 
 @dataclass(frozen=True)
@@ -18,7 +20,7 @@ class Test:
     name: str
     program: str
     directory: Path
-    is_in_each_run: bool
+    runs_often: bool
 
 
 @dataclass
@@ -75,6 +77,11 @@ def turns(suites: list[Suite]) -> list[list[Suite]]:
         else:
             found.append([suite])
     return found
+
+
+def part_of(often: Suite, number: int) -> Suite:
+    """Returns the part whose turn it is. Neighbours go to different parts, so that each run covers every area."""
+    return replace(often, members=sorted(often.members, key=lambda test: test.name)[number % PARTS :: PARTS])
 
 
 def due(suites: list[Suite], files: list[str], number: int) -> list[Suite]:

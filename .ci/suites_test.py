@@ -35,6 +35,13 @@ class Choice(unittest.TestCase):
                 chosen = suites.due(SUITES, files, number)
                 self.assertTrue(len(chosen) == 1 or sum(suite.seconds for suite in chosen) <= suites.TURN_SECONDS)
 
+    def test_consecutive_turns_share_the_tests_that_run_often(self) -> None:
+        tests = [suites.Test(f"area::test_{n}", "program", Path(), runs_often=True) for n in range(23)]
+        often = suites.Suite("often", seconds=0, members=tests)
+        parts = [suites.part_of(often, 1234 + n).members for n in range(suites.PARTS)]
+        self.assertCountEqual([test for part in parts for test in part], tests)
+        self.assertLessEqual(max(map(len, parts)) - min(map(len, parts)), 1)
+
     def test_a_changed_driver_comes_first(self) -> None:
         for number in NUMBERS:
             self.assertEqual(due(number, "knot-server/spaces/drivers/src/nomad/job.rs")[0], "nomad")
