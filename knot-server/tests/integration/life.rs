@@ -177,7 +177,7 @@ fn play_stories(engine: Option<&Engine>) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_tour_takes_every_step() {
     let tours: Story = format!("{TOUR} {TOUR_WITH_SYSTEMS} {TOUR_WITH_KEEPERS}").parse().unwrap();
     for action in Action::all() {
@@ -210,7 +210,7 @@ fn a_space_that_is_deleted_at_once_gets_a_keeper_first() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn no_file_is_lost_in_silence_and_no_secret_reaches_the_wrong_person() {
     play_stories(None);
 }

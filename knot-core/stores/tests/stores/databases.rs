@@ -17,7 +17,7 @@ macro_rules! on_each_database {
     ($($test:ident),+ $(,)?) => {$(
         mod $test {
             #[test]
-            #[ignore = "slow, in each run"]
+            #[ignore = "slow, often"]
             fn mariadb() {
                 let Some(database) = knot_test_databases::MariaDb::start() else { return };
                 super::$test(database);
@@ -30,14 +30,14 @@ macro_rules! on_each_database {
             }
 
             #[test]
-            #[ignore = "slow, in each run"]
+            #[ignore = "slow, often"]
             fn mysql() {
                 let Some(database) = knot_test_databases::MariaDb::start_mysql() else { return };
                 super::$test(database);
             }
 
             #[test]
-            #[ignore = "slow, in each run"]
+            #[ignore = "slow, often"]
             fn valkey() {
                 let Some(database) = knot_test_databases::Redis::start_valkey("") else { return };
                 super::$test(database);

@@ -20,43 +20,43 @@ use crate::{
 const LEAD: usize = 100;
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn mariadb_with_a_replica_loses_nothing() {
     loses_nothing(MariaDbPair::start(), |_| {});
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn mariadb_with_a_lagging_replica_loses_nothing() {
     loses_nothing(MariaDbPair::start(), MariaDbPair::lag);
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn mysql_with_a_replica_loses_nothing() {
     loses_nothing(MySqlPair::start(), |_| {});
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn valkey_sentinel_loses_nothing() {
     loses_nothing(RedisSentinel::start_valkey(), |_| {});
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn galera_loses_nothing() {
     loses_nothing(Galera::start(), |_| {});
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn redis_sentinel_with_a_lagging_replica_loses_nothing() {
     loses_nothing(RedisSentinel::start(), RedisSentinel::lag);
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn redis_cluster_loses_nothing() {
     loses_nothing(RedisCluster::start(), |_| {});
 }

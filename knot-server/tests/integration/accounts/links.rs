@@ -15,7 +15,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn accounts_outlast_a_new_client_a_new_issuer_and_a_new_provider() {
     let Some((first, cluster, root)) = Provider::with_cluster().await else { return };
     let (server, home) = (&cluster.a, tempfile::tempdir().unwrap());

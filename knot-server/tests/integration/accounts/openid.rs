@@ -23,7 +23,7 @@ pub(super) fn assert_refused(sign_in: Result<Client, String>, reason: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn an_admin_adds_a_provider_and_a_user_signs_in_there_in_the_browser() {
     let server = start_server().await;
     let Some(provider) = Provider::start(&[&server]) else { return };

@@ -94,7 +94,7 @@ const TABLE: &[(&str, &[Step])] = &[
 ];
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn every_credential_against_every_loss_of_access() {
     let Some(mut site) = Site::start() else { return };
     let mut differences = String::new();

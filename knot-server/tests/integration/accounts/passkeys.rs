@@ -56,7 +56,7 @@ async fn answer(browser: &mut Browser, server: &Server) -> (Client, Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_passkey_counts_as_two_factors_until_it_is_removed() {
     let Some(mut browser) = Browser::start().await else { return };
     let server = start_server().await;

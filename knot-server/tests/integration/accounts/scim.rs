@@ -22,7 +22,7 @@ pub(super) async fn user_names(admin: &Client) -> Vec<String> {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn all_checks_of_scim2_tester_pass() {
     let Some(python) = tool("bin/python") else { return };
     let server = start_server().await;

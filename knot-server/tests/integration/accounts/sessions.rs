@@ -51,7 +51,7 @@ async fn compromised_stream() {
 
 /// `removed-disk-signs`: an attacker signs credentials with a copy of a removed server's disk.
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn removed_disk_signs() {
     let cluster = Cluster::start().await;
     cluster.a.create_user("anna").await;

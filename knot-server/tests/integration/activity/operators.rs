@@ -22,7 +22,7 @@ fn sentences(cluster: &TestCluster, query: &str) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn only_an_open_invitation_admits_a_server_and_each_step_has_an_entry() {
     let cluster = TestCluster::start_custom(1, |_, _| ());
     let alpha = &cluster.servers[0];
@@ -71,7 +71,7 @@ fn only_an_open_invitation_admits_a_server_and_each_step_has_an_entry() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn commands_name_their_unix_user_and_object_even_on_a_stopped_server() {
     let mut cluster = TestCluster::start_custom(1, |_, _| ());
     cluster.set_up_store();

@@ -30,7 +30,7 @@ fn the_alerts_and_the_dashboard_name_the_real_metrics() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn every_metric_has_a_value_and_a_dead_peer_lags() {
     let addresses = [(); 2].map(|()| format!("127.0.0.1:{}", port()));
     let authority = tempfile::NamedTempFile::new().unwrap();

@@ -16,7 +16,7 @@ fn run(program: &str, arguments: &[&str]) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn the_transcript_has_the_same_results_today() {
     if !have_privileges() || !have_programs(&["python3", "curl", "ip"]) {
         return;

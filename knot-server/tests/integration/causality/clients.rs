@@ -32,7 +32,7 @@ fn knot(cluster: &TestCluster, n: usize, line: &str) -> (bool, String, String) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn knot_tries_the_holder_or_prints_one_line() {
     let mut cluster = TestCluster::start();
     create_web(&cluster);
@@ -71,7 +71,7 @@ fn knot_tries_the_holder_or_prints_one_line() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn terminals_and_ssh_keys_on_the_other_side() {
     let cluster = TestCluster::start();
     create_web(&cluster);
@@ -124,7 +124,7 @@ fn terminals_and_ssh_keys_on_the_other_side() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_page_shows_a_banner_until_the_changes_arrive() {
     let mut cluster = TestCluster::start();
     create_web(&cluster);

@@ -20,7 +20,7 @@ pub(crate) fn create_web(cluster: &TestCluster) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_user_starts_a_space_on_one_side_and_stops_it_on_the_other() {
     let cluster = TestCluster::start();
     cluster.apply(0, "name: shell\ngroups: all\nplatform: local\n");
@@ -71,7 +71,7 @@ fn a_user_starts_a_space_on_one_side_and_stops_it_on_the_other() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn slow_holders_are_counted() {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", port()));
     let cluster =
@@ -95,7 +95,7 @@ fn slow_holders_are_counted() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn the_holder_was_restored_from_a_backup_and_lacks_the_change() {
     let mut cluster = TestCluster::start();
     create_web(&cluster);

@@ -104,7 +104,7 @@ const ODD_TREE: &str = r#"mkdir -p odd/dir; cd odd
 const CHECKSUMS: &str = "find . -type f -exec cksum {} + | LC_ALL=C sort | cat -v";
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn odd_names_and_entries_are_copied_or_reported_with_both_servers() {
     let cluster = DevCluster::start(1);
     let local = |script: &str| {
@@ -157,7 +157,7 @@ fn odd_names_and_entries_are_copied_or_reported_with_both_servers() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn an_interrupted_copy_resumes_where_it_stopped() {
     let cluster = DevCluster::start(1);
     cluster.json(1, &["space", "create", "dev", "--template", "shell", "--start"]);

@@ -65,7 +65,7 @@ impl Authority {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn https_uses_a_renewed_certificate_without_a_restart() {
     let curl = Command::new("curl").arg("--version").output().is_ok();
     if !have("curl", curl) {

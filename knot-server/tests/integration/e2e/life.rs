@@ -65,7 +65,7 @@ fn a_space_is_listed_used_and_updated_through_any_server() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_container_outlives_the_server_that_started_it() {
     if !have_docker() {
         return;
@@ -136,7 +136,7 @@ fn remove_volumes(space: &Value) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_removed_server_is_disconnected_and_rejects_writes() {
     let cluster = DevCluster::start(3);
     let removed = cluster.name(3).to_owned();
@@ -176,7 +176,7 @@ fn a_removed_server_is_disconnected_and_rejects_writes() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn dev_continues_an_existing_cluster() {
     let cluster = DevCluster::start(2);
     let before = cluster.json(1, &["space", "create", "dev", "--template", "shell", "--start"]);
@@ -194,7 +194,7 @@ fn dev_continues_an_existing_cluster() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn dev_stops_and_restarts_the_spaces_of_a_killed_server() {
     let mut cluster = DevCluster::start(2);
     let home = cluster.name(2).to_owned();
@@ -217,7 +217,7 @@ fn dev_stops_and_restarts_the_spaces_of_a_killed_server() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn dev_stops_the_containers_of_a_killed_server() {
     if !have_docker() {
         return;

@@ -80,7 +80,7 @@ pub(crate) fn start_port_forward(
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn port_forward_ends_when_its_space_is_deleted() {
     let cluster = DevCluster::start_on_shared_network(1);
     cluster.json(1, &["space", "create", "dev", "--template", "shell", "--start"]);
@@ -176,7 +176,7 @@ fn port_forward_starts_a_stopped_space_once_if_its_template_allows_it() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn curl_opens_a_port_through_any_server() {
     let curl = Command::new("curl").arg("--version").output().is_ok();
     if !have("curl", curl) {
@@ -248,7 +248,7 @@ fn refusing_server() -> u16 {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_response_that_comes_before_the_end_of_an_upload_arrives() {
     if !have("curl", Command::new("curl").arg("--version").output().is_ok()) {
         return;
@@ -278,7 +278,7 @@ fn a_response_that_comes_before_the_end_of_an_upload_arrives() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_space_can_forward_a_port_to_another_space() {
     let cluster = DevCluster::start_on_shared_network(2);
     for name in ["web", "db"] {

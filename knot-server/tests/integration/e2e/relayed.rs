@@ -226,7 +226,7 @@ fn a_relay_forwards_events_and_websocket_messages_immediately() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn requests_recover_when_the_relays_target_is_killed() {
     let mut fixture = Fixture::start();
     let request_succeeds = |fixture: &Fixture| {
@@ -263,7 +263,7 @@ fn requests_recover_when_the_relays_target_is_killed() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn port_forward_fails_over_to_another_server() {
     let mut cluster = DevCluster::start_on_shared_network(3);
     cluster.json(

@@ -14,7 +14,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use serde_json::json;
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_failed_join_can_be_repeated_with_other_flags() {
     let cluster = TestCluster::start_custom(1, |_, _| ());
     let alpha = &cluster.servers[0];

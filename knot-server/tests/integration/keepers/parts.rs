@@ -14,7 +14,7 @@ fn undo_of(output: &str) -> &str {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_file_a_directory_and_a_volume_come_back_and_each_restore_can_be_undone() {
     let site = Keepers::start(2);
     let long = "n".repeat(120);

@@ -43,7 +43,7 @@ fn static_urls(text: &str, base: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn all_referenced_files_are_served_and_cached_permanently() {
     let server = serve_pages().await;
     let base = html::static_url("");

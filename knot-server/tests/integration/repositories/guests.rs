@@ -42,7 +42,7 @@ fn share_a_running_space(scene: &Scene, lines: &str, check: impl Fn(&str, bool))
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_guest_gets_neither_the_secrets_nor_the_network_of_the_owner() {
     let lines = "persist: all\n";
     let Some(scene) = Scene::new(Site::shared(), lines) else { return };

@@ -128,7 +128,7 @@ pub(crate) async fn mirror(file: &Path) -> String {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn without_an_engine_the_user_gets_the_checkout_and_then_the_editor() {
     let Some(forge) = Forge::start(Ipv4Addr::LOCALHOST.into()) else { return };
     forge.commit(APP, &[("README", "hello\n")]);

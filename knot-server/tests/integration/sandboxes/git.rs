@@ -194,7 +194,7 @@ async fn only_the_named_repository_and_branches_are_served() {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn the_access_ends_with_the_secret_the_token_or_the_confinement() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge.url(""), &[]).await;

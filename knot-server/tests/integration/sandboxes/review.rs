@@ -25,7 +25,7 @@ use crate::api::{
 };
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
     let server = start_server().await;
     let (directory, keyring) =
@@ -114,7 +114,7 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_restored_space_keeps_the_journal_of_its_origin_without_the_backup() {
     let server = start_server().await;
     let (directory, keyring) =
@@ -140,7 +140,7 @@ async fn a_restored_space_keeps_the_journal_of_its_origin_without_the_backup() {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
     let server = start_server().await;
     let (root, anna) = (server.root().await, server.create_user("anna").await);

@@ -127,7 +127,7 @@ fn a_connection_starts_a_stopped_space_if_its_template_allows_it() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_stopping_server_notifies_its_ssh_sessions() {
     let Some(client) = Client::start() else { return };
     let mut command = client.ssh(&["dev@gate", "echo up; exec sleep 100"]);

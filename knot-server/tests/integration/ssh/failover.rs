@@ -64,7 +64,7 @@ fn stderr_after_disconnect(mut session: Piped) -> String {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn sessions_through_other_servers_work_after_a_server_is_killed() {
     let Some(mut client) = Client::with_servers(3, "shell", true) else { return };
     let routes = Routes::of(&client);
@@ -119,7 +119,7 @@ fn sessions_through_other_servers_work_after_a_server_is_killed() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn the_written_ssh_configuration_works_with_every_server() {
     let Some(mut client) = Client::with_servers(3, "shell", true) else { return };
     let (home, written) = (client.home(), client.write_knot_config());
@@ -168,7 +168,7 @@ fn the_written_ssh_configuration_works_with_every_server() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_removed_server_ends_all_sessions_and_rejects_new_ones() {
     let Some(client) = Client::with_servers(3, "shell", true) else { return };
     let routes = Routes::of(&client);

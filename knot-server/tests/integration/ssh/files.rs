@@ -84,7 +84,7 @@ fn the_sftp_server_of_the_image_is_preferred() {
 
 /// Set `KNOT_SSH_BYTES=4294967296` to transfer 4 GiB, which takes minutes.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_large_transfer_survives_repeated_key_exchanges() {
     let Some(client) = Client::shared("shell") else { return };
     let bytes = std::env::var("KNOT_SSH_BYTES").ok().and_then(|bytes| bytes.parse().ok());

@@ -4,7 +4,7 @@ use crate::ssh::client::{Client, Piped, stdout};
 use knot_test_support::{files::path, programs::knot_server, wait::eventually};
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn all_gateways_use_the_new_host_key_and_open_sessions_continue() {
     let Some(client) = Client::with_servers(2, "shell", true) else { return };
     let before = client.host_key();

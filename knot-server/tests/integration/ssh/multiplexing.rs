@@ -6,7 +6,7 @@ use crate::ssh::client::{Client, Piped, stdout};
 use knot_test_support::wait::eventually;
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_blocked_channel_does_not_block_the_others() {
     let Some(client) = Client::shared("shell") else { return };
     let socket = client.directory.join("master");

@@ -18,7 +18,7 @@ fn assert_rejected(client: &Client, name: &str, key: &SecurityKey, case: &str) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_security_key_is_accepted_only_with_a_matching_signature() {
     let Some(client) = Client::start() else { return };
     for (name, ed25519) in [("ed25519-sk", true), ("ecdsa-sk", false)] {

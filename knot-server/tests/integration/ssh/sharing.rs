@@ -84,7 +84,7 @@ impl SharedSession {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn users_can_connect_to_a_space_only_while_it_is_shared_with_them() {
     let Some(client) = Client::start() else { return };
     let [anna, _] = ["anna", "berta"].map(|name| create_user(&client, name));
@@ -142,7 +142,7 @@ fn users_can_connect_to_a_space_only_while_it_is_shared_with_them() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn an_ssh_agent_reaches_a_shared_space_only_with_its_owners_consent() {
     let Some(client) = Client::start() else { return };
     create_user(&client, "anna");
@@ -188,7 +188,7 @@ fn an_ssh_agent_reaches_a_shared_space_only_with_its_owners_consent() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_disabled_user_is_disconnected_from_every_server() {
     let Some(client) = Client::with_servers(2, "shell", true) else { return };
     create_user(&client, "anna");
@@ -235,7 +235,7 @@ fn the_data_of_a_disabled_user_stops_before_the_goodbye() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_key_works_only_within_its_scopes_and_until_it_expires() {
     let Some(client) = Client::start() else { return };
     let file = client.directory.join("key.pub");

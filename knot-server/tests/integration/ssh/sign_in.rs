@@ -69,7 +69,7 @@ fn private_and_short_keys_are_rejected_with_a_reason() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn certificates_of_a_registered_ca_are_accepted() {
     let Some(client) = Client::start() else { return };
     let ca = client.keygen("authority", &["-t", "ed25519", "-C", "team"]);
@@ -156,7 +156,7 @@ fn a_space_can_be_reached_by_alternative_name_and_id() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn unauthenticated_connections_are_limited_in_number_and_time() {
     let Some(client) = Client::start() else { return };
     let (host, port) = client.address(1);

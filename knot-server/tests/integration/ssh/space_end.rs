@@ -55,7 +55,7 @@ fn sessions_are_notified_when_their_space_stops() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn sessions_are_notified_when_their_space_is_restarted_or_deleted() {
     let Some(client) = Client::start() else { return };
     let start_session = || {

@@ -17,7 +17,7 @@ fn refusal(output: Output) -> String {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn the_token_signs_in_and_a_key_takes_over_if_it_cannot() {
     let Some(client) = Client::start() else { return };
     client.write_knot_config();
@@ -61,7 +61,7 @@ fn the_token_signs_in_and_a_key_takes_over_if_it_cannot() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_jump_from_a_login_leads_to_a_gateway_and_outlasts_its_space() {
     let Some(client) = Client::start() else { return };
     client.write_knot_config();
@@ -138,7 +138,7 @@ fn a_client_without_a_key_gets_one_jump_and_nothing_else() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_reconnection_without_a_terminal_undoes_no_stop() {
     let template = "name: lazy\nplatform: local\nstart_on_connect: true\n";
     let Some(mut client) = Client::with_servers(2, template, true) else { return };

@@ -26,7 +26,7 @@ fn without_titles(text: &str) -> (Vec<String>, String) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn space_terminal_fails_over_and_reports_it_in_the_window_title() {
     let mut cluster = TestCluster::start();
     cluster.apply(0, TEMPLATE);

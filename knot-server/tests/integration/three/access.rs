@@ -11,7 +11,7 @@ use knot_test_support::{cluster::TestCluster, terminal_user::TerminalUser, wait:
 
 /// The home stores the logs of a space, and every server can read them.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn logs_can_be_read_through_any_server() {
     let cluster = TestCluster::start();
     let file = "name: loud\nplatform: local\nstartup_script: echo good morning\n";
@@ -36,7 +36,7 @@ fn logs_can_be_read_through_any_server() {
 
 /// The command has no stored list of servers, and is given only the one that is cut off.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn knot_leaves_a_server_that_is_cut_off() {
     let cluster = TestCluster::start();
     let id = cluster.create_running_space("dev", 0);
@@ -84,7 +84,7 @@ fn knot_leaves_a_server_that_is_cut_off() {
 /// Servers that know of a recovery connect users only to the new instance, even if the old one is
 /// still running and its agent connects to them.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn servers_that_know_of_a_recovery_connect_only_to_the_new_instance() {
     let cluster = TestCluster::start();
     // With fewer links, the agent might be connected only to the two other servers, and could not
@@ -131,7 +131,7 @@ fn servers_that_know_of_a_recovery_connect_only_to_the_new_instance() {
 /// Both sides of a partition make a valid edit to a template, but the merge is not valid: every
 /// server must use the same valid revision.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn last_valid() {
     let cluster = TestCluster::start();
     let base = "name: pair\nplatform: local\n";

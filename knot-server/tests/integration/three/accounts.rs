@@ -14,7 +14,7 @@ use knot_test_support::{cluster::TestCluster, ports::port, wait::eventually};
 /// `owner-deleted-against-create`: alpha deletes a user, while she creates and starts a space at
 /// beta.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn owner_deleted_against_create() {
     let cluster = TestCluster::start();
     cluster.apply(1, "name: plain\nplatform: local\n");
@@ -53,7 +53,7 @@ fn owner_deleted_against_create() {
 
 /// `restored-admits-leaver`: alpha has data from before anna was disabled, and reaches no peer.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn restored_admits_leaver() {
     let mut cluster = TestCluster::start();
     let link = cluster.post(0, "/users", json!({"name": "anna"})).ok();
@@ -85,7 +85,7 @@ fn restored_admits_leaver() {
 
 /// `scim-round-robin`: a provider creates, patches and reads users through three servers in turn.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn scim_round_robin() {
     let cluster = TestCluster::start();
     cluster.block_on(async {
@@ -102,7 +102,7 @@ fn scim_round_robin() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn the_entries_of_a_removed_server_reach_syslog() {
     let address = format!("127.0.0.1:{}", port());
     let mut cluster = TestCluster::start_with(&format!("[activity]\nsyslog = \"{address}\"\n"));

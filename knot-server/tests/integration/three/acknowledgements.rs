@@ -13,7 +13,7 @@ pub(super) fn knot(cluster: &TestCluster, n: usize, line: &str) -> (String, Stri
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_write_with_copies_survives_the_loss_of_its_server() {
     let mut cluster = TestCluster::start();
     for name in ["kept", "deleted"] {

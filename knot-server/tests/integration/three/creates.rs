@@ -100,7 +100,7 @@ fn wait_for_notice(cluster: &TestCluster, n: usize, other: usize) -> String {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn keyed_creates_need_no_majority() {
     let mut cluster = TestCluster::start();
     let create = |cluster: &TestCluster, n: usize, situation: &str| {
@@ -126,7 +126,7 @@ fn keyed_creates_need_no_majority() {
 
 /// The others take the dead server for reachable during the first two seconds.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn ten_spaces_that_are_created_just_after_a_death_all_start() {
     let mut cluster = TestCluster::start();
     eventually("the template", || {
@@ -156,7 +156,7 @@ fn ten_spaces_that_are_created_just_after_a_death_all_start() {
 
 /// The second server learns of the space only through the third one, and is asked right away.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_repeated_request_finds_the_space_before_it_has_arrived() {
     let cluster = TestCluster::start();
     cluster.set_blocked(0, 1, true);
@@ -195,7 +195,7 @@ fn the_command_repeats_a_create_whose_response_is_lost() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn one_key_is_accepted_on_both_sides_and_both_copies_run() {
     let cluster = local_cluster();
     let [loser, winner] = loser_and_winner(&cluster);
@@ -235,7 +235,7 @@ fn one_key_is_accepted_on_both_sides_and_both_copies_run() {
 
 /// The cluster has no backup store.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn the_copy_in_which_the_user_worked_loses() {
     let cluster = local_cluster();
     let [loser, winner] = loser_and_winner(&cluster);
@@ -267,7 +267,7 @@ fn the_copy_in_which_the_user_worked_loses() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_loser_that_is_down_while_the_partition_heals_archives_and_backs_up_its_files_later() {
     let mut cluster = local_cluster();
     cluster.set_up_store();
@@ -303,7 +303,7 @@ fn a_loser_that_is_down_while_the_partition_heals_archives_and_backs_up_its_file
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_keyed_space_is_deleted_on_one_side_and_created_again_on_the_other() {
     const NO_RETENTION: &str = "volume_retention_hours = 0\n";
     let mut cluster = TestCluster::start_custom(3, |n, server| {
@@ -379,7 +379,7 @@ fn the_winner_takes_the_volume_over_on_a_shared_nomad() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn the_winner_takes_the_volume_over_on_a_shared_docker() {
     if !have_docker() {
         return;

@@ -15,7 +15,7 @@ print('ports', web.server_address[1], raw.getsockname()[1], 'end', flush=True)
 while True: one = raw.accept()[0]; one.recv(9999); one.sendall(b'+hello\\n')";
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn ports_appear_with_their_programs_and_a_stop_is_announced_and_postponed() {
     if !have_programs(&["/usr/bin/python3"]) {
         return;

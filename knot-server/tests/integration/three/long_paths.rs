@@ -7,7 +7,7 @@ use knot_test_support::cluster::TestCluster;
 use super::acknowledgements::knot;
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn commands_and_moves_carry_every_byte_over_a_long_path() {
     let cluster = TestCluster::start_custom(2, |_, _| {});
     cluster.apply(0, "{name: far, platform: local, volumes: {data: /data}}");

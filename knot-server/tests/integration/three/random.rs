@@ -102,7 +102,7 @@ struct Acknowledged {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn random_requests_and_faults_leave_a_consistent_state() {
     let seed = env_number("KNOT_THREE_SEED").unwrap_or_else(|| {
         let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap();

@@ -27,7 +27,7 @@ fn wait_for_single_instance(cluster: &TestCluster, id: &str) -> (String, String)
 
 /// Both sides of a partition start a stopped space: it has one home and one container.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn double_start() {
     let cluster = TestCluster::start();
     let request = json!({"name": "dev", "template": "shell", "server": "alpha"});
@@ -54,7 +54,7 @@ fn double_start() {
 
 /// A space is recovered while its home is alive on the other side of a partition.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn recover_behind_cut() {
     let cluster = TestCluster::start();
     cluster.try_request(0, Method::GET, "/me", None).unwrap().ok();
@@ -116,7 +116,7 @@ fn recover_behind_cut() {
 
 /// A home is down while its space is recovered. After its restart, it must not start the space.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_restarted_home_learns_of_a_recovery_before_it_starts_the_space() {
     let mut cluster = TestCluster::start();
     let id = cluster.create_running_space("dev", 0);
@@ -140,7 +140,7 @@ fn a_restarted_home_learns_of_a_recovery_before_it_starts_the_space() {
 /// A template's volume is archived when its space moves without it. It is listed, and deleted on
 /// request.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn an_archived_volume_is_listed_and_can_be_discarded() {
     let cluster = TestCluster::start();
     let file = "name: data\nplatform: local\nvolumes:\n  work: /work\n";
@@ -187,7 +187,7 @@ fn volume_in_state(cluster: &TestCluster, n: usize, state: &str) -> Option<Value
 /// Both sides of a partition restart a space: the generation never falls, and no restart happens
 /// twice.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn generation() {
     let cluster = TestCluster::start();
     let id = cluster.create_running_space("dev", 0);
@@ -213,7 +213,7 @@ fn generation() {
 /// A template is edited on one server, and a restart is requested on another, while the home has
 /// not received the edit yet.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn restart_through_other() {
     let cluster = TestCluster::start();
     let id = cluster.create_running_space("dev", 2);
@@ -234,7 +234,7 @@ fn restart_through_other() {
 
 /// A deletion wins over a concurrent start.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn delete_against_start() {
     let cluster = TestCluster::start();
     let id = cluster.create_running_space("dev", 0);
@@ -260,7 +260,7 @@ fn delete_against_start() {
 /// A server with a restored database acts on no engine until it has caught up with a peer, or an
 /// operator confirms that there is none.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn old_data_fencing() {
     let mut cluster = TestCluster::start();
     let old = cluster.create_running_space("old", 0);
@@ -318,7 +318,7 @@ fn old_data_fencing() {
 
 /// A restored server without peers acts once an operator confirms its data.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_restored_server_acts_after_trust_data() {
     let mut cluster = TestCluster::start();
     let id = cluster.create_running_space("dev", 0);
@@ -353,7 +353,7 @@ fn restore_database(from: &std::path::Path, to: &std::path::Path) {
 
 /// Two spaces are called `dev`. The older one is deleted, and the client retries the deletion.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn name_retry() {
     let cluster = TestCluster::start();
     cluster.isolate(0);
@@ -377,7 +377,7 @@ fn name_retry() {
 
 /// A request to create a space is retried through another server, without and with a partition.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn same_natural_key() {
     let cluster = TestCluster::start();
     let request = json!({"name": "dev", "template": "shell", "start": true});
@@ -404,7 +404,7 @@ fn same_natural_key() {
 /// A volume that a user attaches is mounted from the next start. A template's volume that is marked
 /// `keep` outlives its space.
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn volumes_can_be_attached_and_kept_and_orphans_are_listed() {
     let cluster =
         TestCluster::start_with("volume_retention_hours = 0\n[docker]\nenabled = false\n");

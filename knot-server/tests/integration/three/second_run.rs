@@ -9,7 +9,7 @@ use knot_test_support::{
 };
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn the_rejected_run_is_not_ready_and_every_doctor_names_both() {
     let mut cluster = TestCluster::start_custom(2, |_, _| ());
     cluster.servers[1].stop();

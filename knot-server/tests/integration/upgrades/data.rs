@@ -163,7 +163,7 @@ fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn each_release_opens_with_everything_in_it() {
     budget::take_servers(3 * releases().len());
     thread::scope(|scope| {
@@ -332,7 +332,7 @@ fn contents(server: &Server) -> String {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_killed_migration_loses_nothing() {
     if !have("strace", Command::new("strace").arg("-V").output().is_ok()) {
         return;

@@ -15,7 +15,7 @@ async fn saved(browser: &mut Browser, message: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_form_undoes_no_change_of_another_admin() {
     let server = start_server().await;
     let Some(mut browser) = Browser::start().await else { return };

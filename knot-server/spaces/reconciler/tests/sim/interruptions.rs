@@ -210,7 +210,7 @@ fn kill_at_each_request(operation: Operation) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn a_first_start_survives_faults() {
     interrupt_first_start(Case::is_quick);
 }

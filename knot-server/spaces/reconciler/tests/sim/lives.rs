@@ -67,7 +67,7 @@ const SEEDS_PER_HARMED: u64 = 3;
 const SLOWNESS: u64 = 7;
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn generated_lives_keep_the_files_and_settle() {
     let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let (first, lives) = (number("KNOT_SIM_SEED"), number("KNOT_SIM_CASES"));

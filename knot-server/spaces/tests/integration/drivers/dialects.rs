@@ -18,7 +18,7 @@ use crate::drivers::fixture::{Fixture, agent_bytes, check, foreign_agent};
 macro_rules! dialects {
     ($($name:ident),* $(,)?) => {
         mod docker {
-            $(#[test] #[ignore = "slow, in each run"] fn $name() { super::check(super::Platform::Docker, super::$name); })*
+            $(#[test] #[ignore = "slow, often"] fn $name() { super::check(super::Platform::Docker, super::$name); })*
         }
         mod podman_service {
             $(#[test] #[ignore = "slow"] fn $name() { super::check(super::Platform::Podman, super::$name); })*

@@ -21,7 +21,7 @@ use crate::drivers::{
 macro_rules! on {
     (docker, Docker: $($name:ident),* $(,)?) => {
         mod docker {
-            $(#[test] #[ignore = "slow, in each run"] fn $name() { super::check(super::Platform::Docker, super::$name); })*
+            $(#[test] #[ignore = "slow, often"] fn $name() { super::check(super::Platform::Docker, super::$name); })*
         }
     };
     ($module:ident, $platform:ident: $($name:ident),* $(,)?) => {

@@ -219,7 +219,7 @@ fn check_on(platform: Platform, test: impl AsyncFnOnce(&Fixture)) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn docker_follows_a_moved_tag() {
     // A start gives the registry only a few seconds.
     knot_test_support::budget::take_all();
@@ -234,13 +234,13 @@ fn podman_service_follows_a_moved_tag() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn docker_starts_without_its_registry() {
     check_on(Platform::Docker, a_registry_that_hangs_does_not_stop_a_start);
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn docker_fetches_from_a_registry() {
     check_on(Platform::Docker, an_image_is_fetched_from_a_registry);
 }

@@ -33,7 +33,7 @@ use crate::drivers::{
 macro_rules! hardening {
     ($($name:ident),* $(,)?) => {
         mod docker {
-            $(#[test] #[ignore = "slow, in each run"] fn $name() { super::check(super::Platform::Docker, super::$name); })*
+            $(#[test] #[ignore = "slow, often"] fn $name() { super::check(super::Platform::Docker, super::$name); })*
         }
         mod podman_service {
             $(#[test] #[ignore = "slow"] fn $name() { super::check(super::Platform::Podman, super::$name); })*

@@ -25,7 +25,7 @@ use crate::drivers::fixture::{Fixture, agent_bytes, check};
 macro_rules! images {
     ($($name:ident),* $(,)?) => {
         mod docker {
-            $(#[test] #[ignore = "slow, in each run"] fn $name() { super::check(super::Platform::Docker, super::$name); })*
+            $(#[test] #[ignore = "slow, often"] fn $name() { super::check(super::Platform::Docker, super::$name); })*
         }
         mod podman_service {
             $(#[test] #[ignore = "slow"] fn $name() { super::check(super::Platform::Podman, super::$name); })*
@@ -341,7 +341,7 @@ async fn no_space_can_change_the_agent_of_another(fixture: &Fixture) {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn the_network_and_the_agent_are_kept_for_the_next_start() {
     check(Platform::Docker, async |fixture| {
         let engine = fixture.engine.as_ref().unwrap();

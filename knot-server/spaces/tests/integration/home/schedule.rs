@@ -28,7 +28,7 @@ fn hours(template: &mut Edit<'_, Template>, from: i64, to: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn the_home_starts_and_stops_spaces_when_scheduled_hours_begin_and_end() {
     let home = start_home(|_| ()).await;
     let night_template = create_template(&home.replica, |template| {

@@ -99,7 +99,7 @@ async fn users_of_each_provider_sign_in_and_get_their_groups() {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_token_counts_only_for_this_client_and_this_sign_in() {
     let Some((provider, cluster, root)) = Provider::with_cluster().await else { return };
     root.patch("/providers/acme", json!({"groups_claim": "groups", "audiences": ["2578"]}))
@@ -134,7 +134,7 @@ async fn a_token_counts_only_for_this_client_and_this_sign_in() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn doctor_and_the_log_name_the_cause_of_failing_sign_ins() {
     let mut cluster = TestCluster::start_custom(1, |_, _| ());
     let visitor = Client { token: None, ..Client::admin(&cluster, 0) };

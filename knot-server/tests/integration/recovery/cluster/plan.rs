@@ -152,7 +152,7 @@ fn a_lost_volume_is_restored() {
 }
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn all_servers_are_restored() {
     let mut disaster = Disaster::prepare(3);
     disaster.cluster.lose_all();

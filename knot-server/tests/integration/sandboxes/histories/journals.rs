@@ -40,7 +40,7 @@ async fn a_journal_outlives_one_holder_after_the_other() {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn the_database_alone_keeps_the_branches_and_the_starting_commit() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;

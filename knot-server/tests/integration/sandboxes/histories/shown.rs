@@ -35,7 +35,7 @@ async fn through_mcp(scene: &Scene, token: &str) -> String {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_space_cannot_change_the_diff_of_its_branch() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;
@@ -103,7 +103,7 @@ async fn a_space_cannot_change_the_diff_of_its_branch() {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn the_command_and_the_page_lead_to_the_end_of_a_long_diff() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;

@@ -9,7 +9,7 @@ use super::scene::{Scene, forge};
 use crate::api::fixture::fetch;
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_stopped_space_shows_what_git_would_merge_now() {
     let Some(mut forge) = forge() else { return };
     forge.imitate_gitlab();
@@ -54,7 +54,7 @@ async fn a_stopped_space_shows_what_git_would_merge_now() {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_review_names_what_its_diffs_do_not_show() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;
@@ -89,7 +89,7 @@ async fn a_review_names_what_its_diffs_do_not_show() {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_commit_that_the_submodules_own_repository_lacks_is_named_also_after_a_stop() {
     let Some(forge) = forge() else { return };
     forge.imitate_gitlab();
@@ -107,7 +107,7 @@ async fn a_commit_that_the_submodules_own_repository_lacks_is_named_also_after_a
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn the_review_of_a_space_that_was_given_away_says_what_it_lacks() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;
@@ -132,7 +132,7 @@ async fn the_review_of_a_space_that_was_given_away_says_what_it_lacks() {
 }
 
 #[tokio::test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;

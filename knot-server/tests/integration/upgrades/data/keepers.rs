@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{Site, has_keepers, output, releases};
 
 #[test]
-#[ignore = "slow, in each run"]
+#[ignore = "slow, often"]
 fn spaces_continue_on_the_keeper_of_each_release() {
     budget::take_servers(2);
     for commit in releases().into_iter().filter(|commit| has_keepers(commit)) {
