@@ -7,7 +7,7 @@ use knot_core::{
     model::Space,
     replica::{Changed, Committed, Doc},
 };
-use knot_records::{Snapshot, SpaceBackups};
+use knot_records::{BackupReason, Snapshot, SpaceBackups};
 use knot_server_state::{
     access::Caller,
     app::App,
@@ -41,7 +41,7 @@ pub(super) async fn write(
     let mut changes = replica.watch_where(move |changed| changed == Changed::Record(subject));
     let record =
         || replica.record::<SpaceBackups>(subject, space.placement.server).unwrap_or_default();
-    let before = record().snapshots.pop().map(|last| last.reference);
+    let before = record().snapshots;
     let request = request_for(app, caller, space, Occasion::Restore).await?;
     let number = replica.get(space.id()).map_or(u64::MAX, |now| now.backup_request);
     let served = async {
@@ -50,10 +50,37 @@ pub(super) async fn write(
         }
     };
     timeout(PATIENCE, served).await.map_err(|_| refuse("the backup takes too long"))?;
-    let SpaceBackups { mut snapshots, failure, .. } = record();
-    let written = snapshots.pop().filter(|last| Some(&last.reference) != before.as_ref());
-    match failure {
-        Some(failure) => Err(refuse(&failure.cause)),
-        None => Ok((written.ok_or_else(|| refuse("the home has found none"))?, request)),
+    let SpaceBackups { snapshots, failure, .. } = record();
+    if let Some(failure) = failure {
+        return Err(refuse(&failure.cause));
+    }
+    let written = requested_since(&before, snapshots);
+    Ok((written.ok_or_else(|| refuse("the home has found none"))?, request))
+}
+
+/// Returns the last snapshot that a request has added to a record. Others may follow it, such as those of archives.
+fn requested_since(before: &[Snapshot], now: Vec<Snapshot>) -> Option<Snapshot> {
+    now.into_iter().rfind(|one| {
+        matches!(one.reason, BackupReason::Requested | BackupReason::BeforeRestore)
+            && before.iter().all(|known| known.reference != one.reference)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_checkpoint_is_neither_an_earlier_backup_nor_one_that_follows_it() {
+        use BackupReason::{Archived, BeforeRestore, Changed};
+        let snapshot = |(id, reason): (&str, BackupReason)| {
+            let mut one = Snapshot { reason, ..Snapshot::default() };
+            id.clone_into(&mut one.reference.id);
+            one
+        };
+        let all = [("1", BeforeRestore), ("2", BeforeRestore), ("3", Archived), ("4", Changed)]
+            .map(snapshot);
+        assert_eq!(requested_since(&all[..1], all.to_vec()).as_ref(), Some(&all[1]));
+        assert_eq!(requested_since(&all[..2], all.to_vec()), None);
     }
 }
