@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use knot_protocol::agent::query::EditorState;
+use knot_protocol::agent::{files::OWN_PROGRAM, query::EditorState};
 use rustix::fs::{Access, access};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -300,7 +300,7 @@ impl Editor {
 
     /// Returns the variables that lead links to `localhost` to the space's ports, and its programs to the user.
     fn variables(&self) -> BTreeMap<String, String> {
-        let resolved = self.shell.context.resolve(&program(&["/proc/self/exe"]));
+        let resolved = self.shell.context.resolve(&program(&[OWN_PROGRAM]));
         let all = resolved.map(|found| found.environment).unwrap_or_default();
         let value = |name: &str| Some(all.get(OsStr::new(name))?.to_string_lossy().into_owned());
         let ports = value("KNOT_PORT_URL").map(|pattern| pattern.replace("{port}", "{{port}}"));

@@ -13,6 +13,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
+use knot_protocol::agent::files::OWN_PROGRAM;
 use rustix::{
     process::{ioctl_tiocsctty, setsid},
     stdio::stdin,
@@ -23,9 +24,6 @@ use crate::{family, open_files, program::Program, user};
 
 /// The first argument that selects this mode. The program's file, name and arguments follow.
 pub const ARGUMENT: &str = "session-leader";
-
-/// The agent's own program, even if its file was deleted or replaced.
-const SELF: &str = "/proc/self/exe";
 
 /// The kernel adds this many thousandths of the memory limit to the size of a process, and kills the
 /// largest one. So with the maximum, the agent is always the smallest.
@@ -51,7 +49,7 @@ const CANNOT_RUN: u8 = 126;
 
 /// Creates a command that becomes `program`, as the leader of a new session.
 pub fn command(program: &Program) -> Command {
-    let mut command = Command::new(SELF);
+    let mut command = Command::new(OWN_PROGRAM);
     command
         .arg0("knot-agent")
         .arg(ARGUMENT)

@@ -25,7 +25,7 @@ use std::{
     process::ExitCode,
 };
 
-use knot_protocol::agent::{CommandSpec, Refusal};
+use knot_protocol::agent::{CommandSpec, Refusal, files::OWN_PROGRAM};
 use rustix::process::getuid;
 use tokio::io::{AsyncReadExt as _, stdin, stdout};
 use tokio_util::{io::InspectReader, task::AbortOnDropHandle};
@@ -56,8 +56,6 @@ const BUFFER_SIZE: usize = 256 << 10;
 
 /// The first argument with which the agent runs only its SFTP server.
 pub const SFTP_ARGUMENT: &str = "sftp-server";
-/// The agent's own program.
-const SELF: &str = "/proc/self/exe";
 
 /// Serves the files of this process's user on stdin and stdout, beginning in the working directory.
 pub fn serve_sftp() -> ExitCode {
@@ -72,7 +70,7 @@ impl Shared {
     /// Serves files until either side ends the stream.
     pub(super) async fn sftp(&self, send: Sender, receive: Receiver) -> Result<(), Disconnected> {
         let context = self.context.clone().with_folder(None);
-        let program = match context.resolve(&interpreter::program(&[SELF])) {
+        let program = match context.resolve(&interpreter::program(&[OWN_PROGRAM])) {
             Ok(program) => program,
             Err(error) => {
                 let why = error.to_string();
@@ -95,7 +93,7 @@ impl Shared {
                 self.sftp_process(&spec, send, receive).await
             }
             None if context.owner().is_some() => {
-                let spec = interpreter::program(&[SELF, SFTP_ARGUMENT]);
+                let spec = interpreter::program(&[OWN_PROGRAM, SFTP_ARGUMENT]);
                 self.sftp_process(&spec, send, receive).await
             }
             None => {

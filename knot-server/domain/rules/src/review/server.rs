@@ -19,7 +19,7 @@ use knot_core::{
 };
 use knot_git_gate::Relay;
 use knot_input::repository::Url;
-use knot_server_state::app::App;
+use knot_server_state::app::{App, agent_stream::MAX_ERRORS};
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use tokio::{
     io::{AsyncReadExt as _, copy, sink},
@@ -31,7 +31,6 @@ use tokio::{
 use super::{
     output::Output,
     scratch::{self, STRANGER},
-    space::MAX_ERRORS,
 };
 
 const SCRIPT: &str = concat!(include_str!("compare.sh"), include_str!("server.sh"));

@@ -4,27 +4,22 @@
 
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
 use knot_api::review::ReviewChanges;
-use knot_core::{
-    agent::{Command, CommandSpec, Exit, FromAgent, Job, Open},
-    id::Id,
-    model::Space,
-    replica::Doc,
-    wire::{MAX_AGENT_FRAME, read_frame},
-};
+use knot_core::{id::Id, model::Space, replica::Doc};
 use knot_facts::mask::Mask;
 use knot_records::SpaceStatus;
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup},
-    app::{App, ReachError, agent_stream},
+    app::{
+        App, ReachError,
+        agent_stream::{self, RunError},
+    },
 };
-use tokio::time::timeout;
 
 use super::output::Output;
 
 const SCRIPT: &str = concat!(include_str!("compare.sh"), include_str!("space.sh"));
-/// The size from which further messages of git are dropped, in bytes.
-pub(super) const MAX_ERRORS: usize = 4 << 10;
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// The way into a space.
@@ -75,9 +70,8 @@ impl<'a> Asker<'a> {
     /// Runs the script with these arguments.
     pub(super) async fn ask(&self, arguments: Vec<String>) -> ReviewChanges {
         let mut output = self.output();
-        let ran = timeout(TIME_LIMIT, self.run(arguments, &mut output)).await;
-        let late = "the space has not sent the diff in time: try again, or use `knot space fetch`";
-        output.finish(ran.unwrap_or_else(|_| Err(late.to_owned())))
+        let ran = self.run(arguments, &mut output).await;
+        output.finish(ran)
     }
 
     async fn run(&self, arguments: Vec<String>, output: &mut Output<'_>) -> Result<(), String> {
@@ -87,38 +81,24 @@ impl<'a> Asker<'a> {
         }
         let mut words = Vec::from(["sh", "-c", SCRIPT, "sh"].map(str::to_owned));
         words.extend(arguments);
-        let open = Open::Exec(CommandSpec {
-            command: Command::Program(words),
-            // An open page must not keep the space running.
-            unattended: true,
-            job: Some(Job::limited_to(TIME_LIMIT.as_secs())),
-            ..CommandSpec::default()
+        let (reach, input) = (&*self.app.reach, stream::empty().boxed());
+        let ran = agent_stream::run(reach, self.space, words, TIME_LIMIT, input, |data| {
+            output.add(data).map_err(str::to_owned)
         });
-        let opened = agent_stream::open(&*self.app.reach, self.space, &open).await;
-        let mut session = opened.map_err(|error| match error {
-            ReachError::NotRunning => format!("the space is not running; {}", self.remedy),
-            error => error.to_string(),
-        })?;
-        let mut errors = Vec::<u8>::new();
-        loop {
-            let frame: Option<FromAgent> =
-                read_frame(&mut session.reader, MAX_AGENT_FRAME).await.ok().flatten();
-            match frame.ok_or("lost the connection to the space's agent: try again")? {
-                FromAgent::Stdout(data) => output.add(&data)?,
-                FromAgent::Stderr(data) if errors.len() < MAX_ERRORS => {
-                    errors.extend_from_slice(&data);
-                }
-                FromAgent::Stderr(_) => {}
-                FromAgent::Exit(Exit::Code(0)) => return Ok(()),
-                FromAgent::Exit(_) => {
-                    return Err(format!(
-                        "git has failed in the space: {}; use `knot space fetch`",
-                        String::from_utf8_lossy(&errors).trim()
-                    ));
-                }
-                FromAgent::Failed(why) => return Err(why),
+        ran.await.map_err(|error| match error {
+            RunError::Reach(ReachError::NotRunning) => {
+                format!("the space is not running; {}", self.remedy)
             }
-        }
+            RunError::Reach(error) => error.to_string(),
+            RunError::Late => {
+                "the space has not sent the diff in time: try again, or use `knot space fetch`"
+                    .to_owned()
+            }
+            RunError::Exit(_, errors) => {
+                format!("git has failed in the space: {errors}; use `knot space fetch`")
+            }
+            RunError::Other(why) => why,
+        })
     }
 }
 

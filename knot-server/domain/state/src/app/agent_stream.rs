@@ -1,10 +1,13 @@
 //! Streams to the agents of spaces, directly or through another server.
 
-use std::time::Duration;
+use std::{convert::Infallible, future::pending, time::Duration};
 
-use futures_util::future::BoxFuture;
+use bytes::Bytes;
+use futures_util::{TryStreamExt as _, future::BoxFuture, stream::BoxStream};
 use knot_core::{
-    agent::{Answer, Open, Refusal},
+    agent::{
+        Answer, Command, CommandSpec, Exit, FromAgent, Job, MAX_CHUNK, Open, Refusal, ToAgent,
+    },
     id::{Id, ServerId},
     model::{Space, User},
     net::AgentRoute,
@@ -20,7 +23,7 @@ use knot_records::SpaceStatus;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -270,6 +273,81 @@ pub async fn ask_once<R: DeserializeOwned + Send>(
     Err(ReachError::Failed(why))
 }
 
+/// The size from which further error messages of a program are dropped, in bytes.
+pub const MAX_ERRORS: usize = 4 << 10;
+
+/// The reason why a program in a space has not succeeded.
+#[derive(Debug)]
+pub enum RunError {
+    /// The agent could not be reached.
+    Reach(ReachError),
+    /// The time limit has passed.
+    Late,
+    /// The program has ended with this status, and with this text on stderr.
+    Exit(Exit, String),
+    /// The program could not start, or its input or its output has failed, with this message.
+    Other(String),
+}
+
+/// Runs a program in a space, and passes its stdout to `output`. That does not count as use of the space. At the time
+/// limit, this returns, and the agent kills the program.
+pub async fn run(
+    reach: &dyn AgentConnector,
+    space: Id<Space>,
+    words: Vec<String>,
+    limit: Duration,
+    mut input: BoxStream<'_, Result<Bytes, String>>,
+    mut output: impl FnMut(&[u8]) -> Result<(), String> + Send,
+) -> Result<(), RunError> {
+    let deadline = Instant::now() + limit;
+    let exec = Open::Exec(CommandSpec {
+        command: Command::Program(words),
+        unattended: true,
+        job: Some(Job::limited_to(limit.as_secs())),
+        ..CommandSpec::default()
+    });
+    let opened = timeout_at(deadline, open(reach, space, &exec)).await;
+    let Session { mut reader, mut writer, .. } =
+        opened.map_err(|_| RunError::Late)?.map_err(RunError::Reach)?;
+    let send = async {
+        let mut is_open = true;
+        while is_open && let Some(piece) = input.try_next().await? {
+            for chunk in piece.chunks(MAX_CHUNK) {
+                let frame = ToAgent::Stdin(piece.slice_ref(chunk));
+                is_open &= wire::write_frame(&mut writer, &frame, MAX_AGENT_FRAME).await.is_ok();
+            }
+        }
+        // If a write has failed, the reply has the cause.
+        wire::write_frame(&mut writer, &ToAgent::StdinEof, MAX_AGENT_FRAME).await.ok();
+        pending::<Result<Infallible, String>>().await
+    };
+    let receive = async {
+        let mut errors = Vec::<u8>::new();
+        while let Ok(Some(frame)) =
+            wire::read_frame::<_, FromAgent>(&mut reader, MAX_AGENT_FRAME).await
+        {
+            match frame {
+                FromAgent::Stdout(data) => output(&data).map_err(RunError::Other)?,
+                FromAgent::Stderr(data) if errors.len() < MAX_ERRORS => {
+                    errors.extend_from_slice(&data);
+                }
+                FromAgent::Stderr(_) => {}
+                FromAgent::Exit(Exit::Code(0)) => return Ok(()),
+                FromAgent::Exit(exit) => {
+                    let errors = String::from_utf8_lossy(&errors);
+                    return Err(RunError::Exit(exit, errors.trim().to_owned()));
+                }
+                FromAgent::Failed(why) => return Err(RunError::Other(why)),
+            }
+        }
+        Err(RunError::Other("lost the connection to the space's agent: try again".to_owned()))
+    };
+    tokio::select! {
+        Err(why) = send => Err(RunError::Other(why)),
+        received = timeout_at(deadline, receive) => received.unwrap_or(Err(RunError::Late)),
+    }
+}
+
 /// The files of a space that its home serves through a helper.
 #[derive(Clone, Copy, Debug)]
 pub enum FileScope {
@@ -328,7 +406,7 @@ mod tests {
 
     use super::*;
 
-    /// An agent that is paused in this time. Until its end, each attempt fails after a second.
+    /// An agent that is paused in this time. Until its end, each attempt fails after a second. It never replies.
     struct Agent(Range<Instant>);
 
     impl AgentConnector for Agent {
@@ -342,7 +420,7 @@ mod tests {
                     return Err(ReachError::NoAgent { why: AGENT_MISSING.to_owned() });
                 }
                 Ok((
-                    Box::new(tokio::io::empty()) as AgentReader,
+                    Box::new(tokio::io::simplex(1).0) as AgentReader,
                     Box::new(tokio::io::sink()) as AgentWriter,
                 ))
             })
@@ -359,6 +437,14 @@ mod tests {
         fn ask(&self, _: ServerId, _: HomeQuery) -> BoxFuture<'_, Result<AgentReader, ReachError>> {
             Box::pin(ready(Err(ReachError::NotRunning)))
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_program_of_an_agent_that_hangs_ends_at_its_time_limit() {
+        let (agent, limit) = (Agent(Instant::now()..Instant::now()), Duration::from_secs(60));
+        let input = Box::pin(futures_util::stream::empty());
+        let ran = run(&agent, Id::default(), Vec::new(), limit, input, |_| Ok(())).await;
+        assert!(matches!(ran, Err(RunError::Late)), "{ran:?}");
     }
 
     #[tokio::test(start_paused = true)]

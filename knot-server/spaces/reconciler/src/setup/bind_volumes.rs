@@ -13,7 +13,7 @@ use std::{
 };
 
 use knot_core::{
-    agent::builder::Request,
+    agent::{builder::Request, files::OWN_PROGRAM},
     model::{Repository, Template},
 };
 use knot_devcontainer::{Service, volume_for_bind};
@@ -276,7 +276,7 @@ async fn carry(
         log.line(text);
     });
     let (volume, checkout) = (path_of(volume), path_of(Repository::VOLUME));
-    let program = ["/proc/self/exe", ARGUMENT, task, &volume, &checkout, source];
+    let program = [OWN_PROGRAM, ARGUMENT, task, &volume, &checkout, source];
     let programs = vec![program.map(str::to_owned).to_vec()];
     let request =
         Request::Run { programs, environment: BTreeMap::new(), directory: "/".to_owned() };

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use knot_core::{
     agent::{
         builder::Request,
+        files::OWN_PROGRAM,
         workspace::{BOTH_CHANGED, FROM_IMAGE, UPDATE_VOLUME},
     },
     model::{PullPolicy, Volume},
@@ -87,9 +88,8 @@ impl Setup<'_> {
         for Mount { volume, path } in &instance.mounts {
             if volumes.iter().any(|(name, _)| *name == volume.name) {
                 let aside = format!("{VOLUMES}/{}", volume.name);
-                programs.push(
-                    ["/proc/self/exe", UPDATE_VOLUME, path, &aside].map(str::to_owned).to_vec(),
-                );
+                programs
+                    .push([OWN_PROGRAM, UPDATE_VOLUME, path, &aside].map(str::to_owned).to_vec());
                 spec.mounts.push(Mount { volume: volume.clone(), path: aside });
             }
         }

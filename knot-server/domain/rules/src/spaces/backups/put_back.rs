@@ -1,7 +1,7 @@
 //! Puts a file or a directory of a backup back into a running space. The agent writes it with the rights of a terminal,
 //! and deletes nothing.
 
-use std::{convert::Infallible, future::pending};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{
@@ -11,17 +11,19 @@ use futures_util::{
 use knot_backups::volumes::gaps;
 use knot_core::{
     agent::{
-        Command, CommandSpec, Exit, FromAgent, MAX_CHUNK, Open, ToAgent,
+        Exit,
         files::{OWN_PROGRAM, PUT_BACK, SHOW_FILE},
     },
     model::Space,
     replica::{Committed, Doc},
-    wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use knot_records::SpaceStatus;
 use knot_server_state::{
     access::{Caller, Feature},
-    app::{App, ReachError, agent_stream},
+    app::{
+        App, ReachError,
+        agent_stream::{self, RunError},
+    },
     problem::{Code, Problem},
 };
 
@@ -32,6 +34,10 @@ use crate::spaces::before_share;
 pub const MAX_COMPARED: usize = 256 << 10;
 /// The status with which an agent refuses an argument that it does not know.
 const UNKNOWN_ARGUMENT: i32 = 2;
+/// How long the agent may write files. A client waits for half an hour, and the checkpoint can take half of that.
+const WRITE_LIMIT: Duration = Duration::from_secs(14 * 60);
+/// How long a comparison waits for today's file.
+const READ_LIMIT: Duration = Duration::from_secs(3);
 
 /// Replaces the files at a path by those of a backup.
 pub async fn put_back(
@@ -79,7 +85,7 @@ pub async fn put_back(
         check_guests()?;
         let archive =
             reader.pack(path.clone(), below).map_err(|error| found.problem(app, &error).detail);
-        let written = run(app, space, [PUT_BACK, top], archive.boxed()).await;
+        let written = run(app, space, [PUT_BACK, top], WRITE_LIMIT, archive.boxed()).await;
         written.map(|_| request).map_err(|why| {
             let before = knot_api::short(&today.reference.id);
             let why = format!("{why}; if it has replaced other files, backup {before} has those");
@@ -97,7 +103,7 @@ pub async fn put_back(
 /// Returns today's content of a file that a backup has, or why it cannot be read. A deleted file is empty.
 pub async fn read_today(app: &App, found: &Readable) -> Result<Vec<u8>, String> {
     let path = found.paths.shown(&found.path).ok_or("only a service has this file")?;
-    run(app, &found.space, [SHOW_FILE, &path], stream::empty().boxed()).await
+    run(app, &found.space, [SHOW_FILE, &path], READ_LIMIT, stream::empty().boxed()).await
 }
 
 /// Runs the agent's own program in a space, and returns its output.
@@ -105,49 +111,24 @@ async fn run(
     app: &App,
     space: &Doc<Space>,
     [mode, path]: [&str; 2],
-    mut input: BoxStream<'_, Result<Bytes, String>>,
+    limit: Duration,
+    input: BoxStream<'_, Result<Bytes, String>>,
 ) -> Result<Vec<u8>, String> {
-    let command = Command::Program([OWN_PROGRAM, mode, path].map(str::to_owned).into());
-    let open = Open::Exec(CommandSpec { command, unattended: true, ..CommandSpec::default() });
-    let opened = agent_stream::open(&*app.reach, space.id(), &open).await;
-    let mut session = opened.map_err(|error| error.to_string())?;
-    let send = async {
-        let mut is_open = true;
-        while is_open && let Some(piece) = input.try_next().await? {
-            for chunk in piece.chunks(MAX_CHUNK) {
-                let frame = ToAgent::Stdin(piece.slice_ref(chunk));
-                is_open &= write_frame(&mut session.writer, &frame, MAX_AGENT_FRAME).await.is_ok();
-            }
+    let words = Vec::from([OWN_PROGRAM, mode, path].map(str::to_owned));
+    let mut output = Vec::new();
+    let ran = agent_stream::run(&*app.reach, space.id(), words, limit, input, |data| {
+        output.extend_from_slice(data);
+        (output.len() <= MAX_COMPARED)
+            .then_some(())
+            .ok_or_else(|| "today's file is too large".to_owned())
+    });
+    ran.await.map_err(|error| match error {
+        RunError::Reach(error) => error.to_string(),
+        RunError::Late => "the space's agent has not finished in time; try again".to_owned(),
+        RunError::Exit(Exit::Code(UNKNOWN_ARGUMENT), _) => {
+            "the agent is too old; upgrade the space's home, and restart the space".to_owned()
         }
-        // If a write has failed, the reply has the cause.
-        write_frame(&mut session.writer, &ToAgent::StdinEof, MAX_AGENT_FRAME).await.ok();
-        pending::<Result<Infallible, String>>().await
-    };
-    let receive = async {
-        let mut output = Vec::new();
-        while output.len() <= MAX_COMPARED {
-            let frame = read_frame(&mut session.reader, MAX_AGENT_FRAME).await.ok().flatten();
-            match frame.ok_or("lost the connection to the space's agent; try again")? {
-                FromAgent::Stdout(data) | FromAgent::Stderr(data) => {
-                    output.extend_from_slice(&data)
-                }
-                FromAgent::Exit(Exit::Code(0)) => return Ok(output),
-                FromAgent::Exit(Exit::Code(UNKNOWN_ARGUMENT)) => {
-                    return Err(
-                        "the agent is too old; upgrade the space's home, and restart the space"
-                            .to_owned(),
-                    );
-                }
-                FromAgent::Exit(_) => {
-                    return Err(format!("{:.500}", String::from_utf8_lossy(&output).trim()));
-                }
-                FromAgent::Failed(why) => return Err(why),
-            }
-        }
-        Err("today's file is too large".to_owned())
-    };
-    tokio::select! {
-        Err(why) = send => Err(why),
-        received = receive => received,
-    }
+        RunError::Exit(_, why) | RunError::Other(why) => format!("{why:.2000}"),
+    })?;
+    Ok(output)
 }

@@ -1,7 +1,5 @@
 //! The files in a backup of a space.
 
-use std::time::Duration;
-
 use futures_util::TryStreamExt as _;
 use knot_api::{BackupDirectory, BackupEntry, BackupVersion};
 use knot_backups::volumes::{Reader, catalogue};
@@ -17,15 +15,12 @@ use knot_server_rules::spaces::backups::{
 };
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 use serde::Deserialize;
-use tokio::time::timeout;
 use utoipa::IntoParams;
 
 use crate::line_diff::diff;
 
 /// Maximum number of entries in a response.
 const PAGE_SIZE: usize = 1_000;
-/// How long a comparison waits for today's file.
-const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Selects a file or a page of a directory.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -87,8 +82,7 @@ pub async fn changes(app: &App, found: &Readable, reader: Reader) -> Result<Stri
         text.ok_or("the file is not a text in UTF-8")
     };
     let earlier = text(content.try_collect::<Vec<_>>().await.map_err(failed)?.concat())?;
-    let today = timeout(PATIENCE, read_today(app, found)).await;
-    let today = text(today.map_err(|_| "the space has not answered")??)?;
+    let today = text(read_today(app, found).await?)?;
     let changes = diff(&today, &earlier);
     if changes.is_empty() && today != earlier {
         return Err("only the ends of its lines differ".to_owned());
