@@ -1,12 +1,12 @@
 //! Operations on the entries of an open directory, which never leave it.
 
-use std::{collections::BTreeSet, fs::File, io, path::Path};
+use std::{collections::BTreeSet, fs::File, io, os::fd::AsFd, path::Path};
 
 use knot_protocol::agent::files::{InvalidStream, MAX_ENTRIES};
 use rustix::{
     fs::{
-        AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, chmodat, linkat, openat2, statat,
-        unlinkat,
+        AtFlags, Dir, FileType, Mode, OFlags, RenameFlags, ResolveFlags, chmodat, linkat, openat2,
+        renameat, renameat_with, statat, unlinkat,
     },
     io::Errno,
 };
@@ -23,6 +23,19 @@ pub(crate) fn open(directory: &File, name: &[u8], flags: OFlags) -> Result<File,
     let flags = flags | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
     openat2(directory, name, flags, mode, resolve).map(File::from)
+}
+
+/// Renames an entry, unless the new name is taken. Unlike the others, this function also takes paths.
+pub(crate) fn rename_to_new_name(at: impl AsFd, from: &[u8], to: &[u8]) -> Result<(), Errno> {
+    let at = at.as_fd();
+    match renameat_with(at, from, at, to, RenameFlags::NOREPLACE) {
+        // Some file systems, such as NFS, lack the flag.
+        Err(Errno::INVAL | Errno::NOSYS) => match statat(at, to, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(_) => Err(Errno::EXIST),
+            Err(_) => renameat(at, from, at, to),
+        },
+        result => result,
+    }
 }
 
 /// Returns the names in a directory.

@@ -298,6 +298,8 @@ mod tests {
             refused: Vec::new(),
             restart_refusal: None,
             setback: None,
+            undo: None,
+            effects: Vec::new(),
             moving_to: None,
             empty_volumes: false,
             other_copies: Vec::new(),

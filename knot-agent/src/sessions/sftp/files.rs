@@ -12,8 +12,8 @@ use knot_protocol::sftp::{
 };
 use rustix::{
     fs::{
-        AtFlags, Dir, Mode, OFlags, RenameFlags, Stat, fstat, fsync, linkat, mkdirat, openat,
-        readlinkat, renameat, renameat_with, statat, symlinkat, unlinkat,
+        AtFlags, Dir, Mode, OFlags, Stat, fstat, fsync, linkat, mkdirat, openat, readlinkat,
+        renameat, statat, symlinkat, unlinkat,
     },
     io::Errno,
 };
@@ -26,7 +26,7 @@ use super::{
     paths,
     status::{Failed, success},
 };
-use crate::account::Account;
+use crate::{account::Account, tree::directory::rename_to_new_name};
 
 const FOLLOW: AtFlags = AtFlags::empty();
 const NOFOLLOW: AtFlags = AtFlags::SYMLINK_NOFOLLOW;
@@ -175,15 +175,4 @@ fn open(home: &OwnedFd, path: &[u8], how: OpenFlags, new: Attributes) -> Result<
     flags.set(OFlags::EXCL, how.contains(OpenFlags::EXCLUSIVE));
     let file = openat(home, path, flags, permissions(new.mode.unwrap_or(0o666)))?.into();
     Ok(Open::File(OpenFile { file, appends }))
-}
-
-fn rename_to_new_name(home: &OwnedFd, from: &[u8], to: &[u8]) -> Result<(), Errno> {
-    match renameat_with(home, from, home, to, RenameFlags::NOREPLACE) {
-        // Some file systems, such as NFS, lack the flag.
-        Err(Errno::INVAL | Errno::NOSYS) => match statat(home, to, NOFOLLOW) {
-            Ok(_) => Err(Errno::EXIST),
-            Err(_) => renameat(home, from, home, to),
-        },
-        result => result,
-    }
 }

@@ -1,7 +1,7 @@
 //! `knot backup restore`: brings back all files of a space, some of its volumes, or one path.
 
 use clap::Args;
-use knot_api::{Desired, RestoreBackup, Space, SpaceBackups, routes, short};
+use knot_api::{Desired, RestoreBackup, Space, UndoRestore, routes, short};
 
 use super::{Backup, LATEST};
 use crate::{
@@ -23,6 +23,9 @@ pub(crate) struct Restore {
     /// File or directory to put back, such as src/main.rs; files that the backup lacks stay [default: replace all files]
     #[arg(group = "part")]
     path: Option<String>,
+    /// Also delete the files at PATH that the backup lacks
+    #[arg(long, requires = "path", conflicts_with = "new")]
+    delete: bool,
     /// Replace only this volume, and restart the space; OLD=NEW puts files that were set aside into another one; can be repeated
     #[arg(long = "volume", value_name = "NAME", group = "part")]
     volumes: Vec<String>,
@@ -41,7 +44,7 @@ pub(super) async fn run(
     client: &Client,
     options: Restore,
 ) -> Result<(), Failure> {
-    let Restore { from, path, volumes, service, new, wait } = options;
+    let Restore { from, path, delete, volumes, service, new, wait } = options;
     let mut from = from.resolve(context, client).await?;
     let before: Space = client.get(&routes::GET_SPACE.at([&from.space])).await?.value;
     let expectation = match new {
@@ -57,24 +60,22 @@ pub(super) async fn run(
         }
         ensure_running(context, client, before, Entry::Program).await?;
     }
-    let request = RestoreBackup { name: new, path, volumes, service };
+    let request = RestoreBackup { name: new, path, delete, volumes, service };
     let target = from.target(routes::RESTORE_BACKUP);
-    let takes_back =
-        request.name.is_none() && request.path.is_none() && is_set(client, &from).await;
     let space: ApiResponse<Space> = match request.name {
         Some(_) => create::space(client, &target, &request, None).await?,
         None => client.transfer(&target, &[], Body::Json(&request)).await?,
     };
     let name = clean(&space.value.name);
-    let undo = match takes_back {
-        true => format!("To undo this, restore the replaced files from `knot backup ls {name}`\n"),
-        false => undo(client, &from.space, &request).await.unwrap_or_default(),
-    };
     if let Some(path) = &request.path {
+        for note in &space.value.effects {
+            eprintln!("Note: {}", clean(note));
+        }
+        let undo = space.value.undo.as_ref().map(undoing).unwrap_or_default();
         return context.output.show(&space.raw, |_| format!("Restored {}\n{undo}", clean(path)));
     }
-    if context.shows_progress() {
-        eprint!("{undo}");
+    if request.name.is_none() && context.shows_progress() {
+        eprintln!("To undo this, restore the replaced files from `knot backup ls {name}`");
     }
     if space.value.desired != Desired::Running {
         return context.output.show(&space.raw, |_| {
@@ -85,26 +86,8 @@ pub(super) async fn run(
     wait_and_print(context, client, expectation, space, &wait, progress).await
 }
 
-/// Returns whether an id is that of files which were set aside.
-async fn is_set(client: &Client, from: &Backup) -> bool {
-    let list = client.get::<SpaceBackups>(&routes::LIST_BACKUPS.at([&from.space])).await;
-    let all = list.map(|list| list.value.backups).unwrap_or_default();
-    all.iter().any(|one| one.set_aside.is_some() && one.id.starts_with(&from.backup))
-}
-
-/// Returns the line that names the backup with the files from before the restore of a part.
-async fn undo(client: &Client, space: &str, request: &RestoreBackup) -> Option<String> {
-    if request.path.is_none() && request.service.is_none() && request.volumes.is_empty() {
-        return None;
-    }
-    let list = client.get::<SpaceBackups>(&routes::LIST_BACKUPS.at([space])).await.ok()?;
-    let mut all = list.value.backups.into_iter();
-    let id = all.find(|one| ["before-restore", "requested"].contains(&&*one.reason))?.id;
-    if let Some(path) = &request.path {
-        // Nothing was replaced if the path did not exist.
-        let before = Backup { space: space.to_owned(), backup: id.clone(), at: None };
-        let found = before.versions(client, path).await.ok()?.value.versions;
-        found.first().filter(|one| one.backup == id)?;
-    }
-    Some(format!("To undo this, restore the same with `--backup {}`\n", clean(&short(&id))))
+/// Returns the line that says how to undo the restore of a path.
+fn undoing(undo: &UndoRestore) -> String {
+    let (id, delete) = (clean(&short(&undo.backup)), if undo.delete { " --delete" } else { "" });
+    format!("To undo this, restore the same with `--backup {id}{delete}`\n")
 }

@@ -165,7 +165,7 @@ pub struct BackupEntry {
     pub modified: Option<String>,
 }
 
-/// The files of a backup to restore, and the space that gets them. It has at most one of its fields.
+/// The files of a backup to restore, and the space that gets them. It has at most one of `path`, `volumes` and `service`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreBackup {
@@ -175,10 +175,22 @@ pub struct RestoreBackup {
     /// One file or directory to put back into the running space. Files that the backup lacks stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
+    /// Whether to delete those files instead. It needs a `path` in a volume, and no `name`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub delete: bool,
     /// The names of the only volumes to replace. For files that were set aside, `OLD=NEW` gives them to another volume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
     /// The only service whose volumes are replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
+}
+
+/// The restore that undoes the restore of a path. It has the same `path`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UndoRestore {
+    /// The id of the backup with the replaced files.
+    pub backup: String,
+    /// The value of `delete`. It is false outside volumes, where files that the restore has added stay.
+    pub delete: bool,
 }

@@ -239,6 +239,12 @@ pub struct Space {
     /// Why a task of the space retries or waits, such as a start, a copy, a move or a restore. It has not failed yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub setback: Option<String>,
+    /// The restore that undoes this one. Only the response to the restore of a path has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<crate::UndoRestore>,
+    /// Sentences about files that this restore has kept. Only the response to the restore of a path has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<String>,
     /// When it was created.
     pub created: String,
 }

@@ -69,6 +69,7 @@ pub use self::{
     error::Error,
     feed::Source,
     layers::{Layers, Losses},
+    packing::Today,
     read::Reader,
     soundness::Stock,
     verify::{Verified, check_stock, verify},
@@ -212,6 +213,21 @@ impl Repositories {
         let damage = Damage { repository: snapshot.repository.clone(), pack: None };
         damage::report(replica, &damage).await;
         Err(Error::Damaged(damage.into(), "it has disappeared".to_owned()))
+    }
+
+    /// Like [`Self::open`]. If the snapshot is in the repository of a `newer` one, the two share its index.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    pub async fn open_after(
+        &self,
+        newer: &Reader,
+        snapshot: &SnapshotRef,
+    ) -> Result<Reader, Error> {
+        match newer.repository.name == snapshot.repository {
+            true => newer.open_earlier(&snapshot.id).await,
+            false => self.open(snapshot).await,
+        }
     }
 
     /// Opens a snapshot with the [sources](gaps::sources) of its missing files.

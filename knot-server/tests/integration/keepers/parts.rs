@@ -8,7 +8,7 @@ fn back_up(site: &Keepers) -> Value {
     serde_json::from_str(&site.knot("backup now dev --json")).unwrap()
 }
 
-/// Returns the backup that a restore has named for undoing it.
+/// Returns the backup that a restore has named for undoing it, and any further option.
 fn undo_of(output: &str) -> &str {
     output.split_once("--backup ").expect(output).1.trim_end_matches(['`', '\n'])
 }
@@ -41,11 +41,15 @@ fn a_file_a_directory_and_a_volume_come_back_and_each_restore_can_be_undone() {
     site.knot(&format!("backup restore dev src/a --backup {}", undo_of(&output)));
     assert_eq!(site.shell("dev", "cat src/a"), "two\n");
     // No time is needed for a file that was deleted.
-    assert_eq!(site.knot("backup restore dev src/big"), "Restored src/big\n");
+    let output = site.knot("backup restore dev src/big");
     assert_eq!(site.shell("dev", "cksum < src/big"), sum);
-    site.knot(&format!("backup restore dev src --backup {id}"));
+    site.knot(&format!("backup restore dev src/big --backup {}", undo_of(&output)));
+    assert_eq!(site.shell("dev", "ls src"), "a\nb\n");
+    let output = site.knot(&format!("backup restore dev src --backup {id}"));
     let shown = site.shell("dev", "cat src/link src/b src/deep/*; stat -c %a src/big");
     assert_eq!(shown, "one\nnew\nlong\n750\n");
+    site.knot(&format!("backup restore dev src --backup {}", undo_of(&output)));
+    assert_eq!(site.shell("dev", "cat src/a; ls src"), "two\na\nb\n");
     assert!(site.refused("backup restore dev src/none").contains("no backup of dev has src/none"));
     assert!(site.refused("backup restore dev --at 2020-01-01").contains("the oldest is of"));
     assert!(site.refused("backup restore dev --volume none").contains("expected one of data"));

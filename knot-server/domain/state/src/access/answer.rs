@@ -30,6 +30,11 @@ impl<T: IntoResponse> WithToken<T> {
         note(|notes| notes.shown = shown.clone());
         Self { body, shown: Shown { token: shown.clone(), to_browser } }
     }
+
+    /// Returns the response, for details that need no other token.
+    pub fn body_mut(&mut self) -> &mut T {
+        &mut self.body
+    }
 }
 
 impl<T: IntoResponse> IntoResponse for WithToken<T> {

@@ -173,6 +173,8 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         other_copies: context.other_copies,
         persistent_paths: None,
         service_volumes: Vec::new(),
+        undo: None,
+        effects: Vec::new(),
         files: None,
         continuation: None,
         system: setup::system(template.map(|(template, _)| template), status, context.resets),

@@ -220,7 +220,8 @@ impl Layers {
         self.walk_from(tree.to_string().into()).await
     }
 
-    async fn walk_from(
+    /// Like [`Layers::walk`], for the file or the directory at any path.
+    pub(super) async fn walk_from(
         &self,
         root: Bytes,
     ) -> Result<stream::BoxStream<'_, Result<Found, Error>>, Error> {

@@ -110,6 +110,43 @@ impl Store {
 }
 
 #[tokio::test]
+async fn an_archive_has_notes_about_the_files_that_it_replaces_or_deletes() {
+    use std::io::Read as _;
+
+    use sha2::{Digest as _, Sha256};
+
+    let (store, mut readers) = (Store::create().await, Vec::new());
+    let empty = |path: &'static [u8]| Item::Entry(entry(path, Kind::File { size: 0 }));
+    let mut newer = file("new");
+    newer.insert(0, empty(b"a"));
+    newer.insert(3, empty(b"z"));
+    for items in [file("old"), newer] {
+        let id = store.write(&[items], None).await.unwrap().reference.id;
+        readers.push(Reader::open(&store.repository, &id, None).await.unwrap());
+    }
+    for (path, deletes, expected) in [
+        ("home", false, "P file, 0 file"),
+        ("home", true, "R a, P file, 0 file, R z"),
+        ("home/none", true, "R a, R file, R z"),
+    ] {
+        let today = Today { reader: readers[1].clone(), path: "home".into(), deletes };
+        let pieces = readers[0].clone().pack(path.into(), Vec::new(), Some(today));
+        let bytes = pieces.map(Result::unwrap).collect::<Vec<_>>().await.concat();
+        let (mut archive, mut found) = (tar::Archive::new(bytes.as_slice()), Vec::new());
+        for one in archive.entries().unwrap() {
+            let (mut one, mut content) = (one.unwrap(), Vec::new());
+            one.read_to_end(&mut content).unwrap();
+            let kind = char::from(one.header().entry_type().as_byte());
+            if kind == 'P' {
+                assert_eq!(content, [&b"f\0\0\0\x03"[..], &Sha256::digest("new")[..]].concat());
+            }
+            found.push(format!("{kind} {}", one.path().unwrap().display()));
+        }
+        assert_eq!(found.join(", "), expected);
+    }
+}
+
+#[tokio::test]
 async fn entries_return_unchanged_also_after_pruning() {
     let store = Store::create().await;
     let odd = Entry {

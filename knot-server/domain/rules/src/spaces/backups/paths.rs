@@ -129,6 +129,12 @@ impl Paths {
     }
 }
 
+/// Returns the tree that has a path of a backup.
+pub(super) fn tree_of(path: &[u8]) -> Option<Tree> {
+    let names = names(path);
+    (1..=2).find_map(|count| String::from_utf8(names.get(..count)?.join(&b'/')).ok()?.parse().ok())
+}
+
 /// Returns the set-up of the last start that had one, also before an undelete.
 fn last_set_up(replica: &Replica, space: &Doc<Space>) -> WorkspaceStatus {
     let of_id = |id| {

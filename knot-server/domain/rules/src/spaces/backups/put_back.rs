@@ -1,5 +1,5 @@
 //! Puts a file or a directory of a backup back into a running space. The agent writes it with the rights of a terminal,
-//! and deletes nothing.
+//! and destroys only what a [`checkpoint`] has.
 
 use std::time::Duration;
 
@@ -8,16 +8,17 @@ use futures_util::{
     StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
-use knot_backups::volumes::gaps;
+use knot_api::{UndoRestore, short};
+use knot_backups::volumes::{Error, Today, gaps};
 use knot_core::{
     agent::{
         Exit,
         files::{OWN_PROGRAM, PUT_BACK, SHOW_FILE},
     },
-    model::Space,
+    model::{Space, SystemVolume, Tree},
     replica::{Committed, Doc},
 };
-use knot_records::SpaceStatus;
+use knot_records::{Snapshot, SpaceStatus};
 use knot_server_state::{
     access::{Caller, Feature},
     app::{
@@ -27,7 +28,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{Readable, checkpoint, find_readable, open};
+use super::{Readable, checkpoint, find_readable, open, paths::tree_of, problem};
 use crate::spaces::before_share;
 
 /// Maximum size of a file that is compared with today's, and of any other output of the agent, in bytes.
@@ -39,20 +40,42 @@ const WRITE_LIMIT: Duration = Duration::from_secs(14 * 60);
 /// How long a comparison waits for today's file.
 const READ_LIMIT: Duration = Duration::from_secs(3);
 
-/// Replaces the files at a path by those of a backup.
+/// The outcome of [`put_back`].
+pub struct Done {
+    /// The edit that has asked for the checkpoint.
+    pub request: Committed<Space>,
+    /// The restore that undoes this one.
+    pub undo: Option<UndoRestore>,
+    /// A sentence about today's files that no backup has, if there are any.
+    pub kept: Option<String>,
+}
+
+/// Replaces the files at a path by those of a backup. With `deletes`, also deletes those that the backup lacks.
 pub async fn put_back(
     app: &App,
     caller: &Caller,
     (key, backup): (&str, &str),
     typed: &[u8],
-) -> Result<Committed<Space>, Problem> {
+    deletes: bool,
+) -> Result<Done, Problem> {
     let found = find_readable(app, caller, key, backup, typed).await?;
     let Readable { space, snapshot, paths, path, .. } = &found;
     let refuse = |code, why: &str| {
         Problem::new(code, format!("cannot restore `{}`: {why}", String::from_utf8_lossy(typed)))
     };
-    let (reader, _slot) = open(app, caller, &snapshot.reference).await?;
-    reader.entry(path).await.map_err(|error| found.problem(app, &error))?;
+    if deletes && !lists_all(snapshot, path) {
+        let why = "the backup does not say which files existed there, as outside volumes; restore without --delete";
+        return Err(refuse(Code::InvalidValue, why));
+    }
+    // The slot is free again during the checkpoint.
+    let missing = {
+        let (reader, _slot) = open(app, caller, &snapshot.reference).await?;
+        match reader.entry(path).await {
+            Ok(_) => None,
+            Err(error @ Error::NotFound(..)) if deletes => Some(found.problem(app, &error)),
+            Err(error) => return Err(found.problem(app, &error)),
+        }
+    };
     let check_guests = || {
         app.replica
             .get(space.id())
@@ -82,15 +105,32 @@ pub async fn put_back(
             let why = "you could not undo that, because guests get no backup of the space at present; ask its owner";
             return Err(refuse(Code::Forbidden, why));
         }
+        let (newer, _slot) = open(app, caller, &today.reference).await?;
+        let exists = newer.entry(path).await.is_ok();
+        missing.filter(|_| !exists).map_or(Ok(()), Err)?;
+        let reader = app.backups.open_after(&newer, &snapshot.reference).await;
+        let reader = reader.map_err(|error| problem(app, &snapshot.reference, &error))?;
         check_guests()?;
-        let archive =
-            reader.pack(path.clone(), below).map_err(|error| found.problem(app, &error).detail);
-        let written = run(app, space, [PUT_BACK, top], WRITE_LIMIT, archive.boxed()).await;
-        written.map(|_| request).map_err(|why| {
-            let before = knot_api::short(&today.reference.id);
-            let why = format!("{why}; if it has replaced other files, backup {before} has those");
-            refuse(Code::UpstreamFailed, &why)
-        })
+        let replaced = Today { reader: newer, path: path.clone(), deletes };
+        let archive = reader.pack(path.clone(), below, Some(replaced));
+        let archive = archive.map_err(|error| found.problem(app, &error).detail).boxed();
+        let mut output = Vec::new();
+        let written = run(app, space, [PUT_BACK, top], WRITE_LIMIT, archive, &mut output).await;
+        let kept = String::from_utf8_lossy(output.trim_ascii());
+        let kept = (!kept.is_empty()).then(|| {
+            format!("knot has kept these files, because no backup has their content: {kept:.2000}")
+        });
+        if let Err(why) = written {
+            let (before, kept) = (short(&today.reference.id), kept.map(|kept| format!("; {kept}")));
+            let why = format!(
+                "{why}; if it has replaced other files, backup {before} has those{}",
+                kept.unwrap_or_default()
+            );
+            return Err(refuse(Code::UpstreamFailed, &why));
+        }
+        let delete = lists_all(&today, path);
+        let undo = (exists || delete).then_some(UndoRestore { backup: today.reference.id, delete });
+        Ok(Done { request, undo, kept })
     };
     tokio::select! {
         done = work => done,
@@ -100,22 +140,32 @@ pub async fn put_back(
     }
 }
 
+/// Returns whether a file at a path did not exist if a snapshot lacks it. Of a system, a snapshot has only the changes.
+fn lists_all(snapshot: &Snapshot, path: &[u8]) -> bool {
+    tree_of(path).is_some_and(|tree| {
+        snapshot.roots.contains_key(&tree.to_string())
+            && !matches!(&tree, Tree::Volume(name) if SystemVolume::parse(name).is_some())
+    })
+}
+
 /// Returns today's content of a file that a backup has, or why it cannot be read. A deleted file is empty.
 pub async fn read_today(app: &App, found: &Readable) -> Result<Vec<u8>, String> {
     let path = found.paths.shown(&found.path).ok_or("only a service has this file")?;
-    run(app, &found.space, [SHOW_FILE, &path], READ_LIMIT, stream::empty().boxed()).await
+    let (input, mut output) = (stream::empty().boxed(), Vec::new());
+    run(app, &found.space, [SHOW_FILE, &path], READ_LIMIT, input, &mut output).await?;
+    Ok(output)
 }
 
-/// Runs the agent's own program in a space, and returns its output.
+/// Runs the agent's own program in a space.
 async fn run(
     app: &App,
     space: &Doc<Space>,
     [mode, path]: [&str; 2],
     limit: Duration,
     input: BoxStream<'_, Result<Bytes, String>>,
-) -> Result<Vec<u8>, String> {
+    output: &mut Vec<u8>,
+) -> Result<(), String> {
     let words = Vec::from([OWN_PROGRAM, mode, path].map(str::to_owned));
-    let mut output = Vec::new();
     let ran = agent_stream::run(&*app.reach, space.id(), words, limit, input, |data| {
         output.extend_from_slice(data);
         (output.len() <= MAX_COMPARED)
@@ -129,6 +179,5 @@ async fn run(
             "the agent is too old; upgrade the space's home, and restart the space".to_owned()
         }
         RunError::Exit(_, why) | RunError::Other(why) => format!("{why:.2000}"),
-    })?;
-    Ok(output)
+    })
 }

@@ -93,7 +93,11 @@ async fn restore(
     PathParam((key, backup)): PathParam<(String, String)>,
     Body(wanted): Body<RestoreBackup>,
 ) -> SpaceResult {
-    let RestoreBackup { name, path, volumes, service } = wanted;
+    let RestoreBackup { name, path, delete, volumes, service } = wanted;
+    if delete && (path.is_none() || name.is_some()) {
+        let detail = "invalid request: `delete` needs a `path`, and no `name`";
+        return Err(Problem::new(Code::MalformedRequest, detail));
+    }
     let in_place = |choice| aside::restore(&app, &caller, (&key, &backup), choice);
     let committed = match (name, path, service, volumes.is_empty()) {
         (Some(name), None, None, true) => {
@@ -102,7 +106,11 @@ async fn restore(
             return respond_created(&app, &caller, created);
         }
         (None, Some(path), None, true) => {
-            put_back(&app, &caller, (&key, &backup), &unescape(&path)).await?
+            let done = put_back(&app, &caller, (&key, &backup), &unescape(&path), delete).await?;
+            let mut response = respond(&app, &caller, StatusCode::OK, &done.request)?;
+            let (_, Json(space)) = response.body_mut();
+            (space.undo, space.effects) = (done.undo, Vec::from_iter(done.kept));
+            return Ok(response);
         }
         (None, None, Some(service), true) => in_place(Some(Choice::Service(service))).await?,
         (None, None, None, false) => in_place(Some(Choice::Volumes(volumes))).await?,

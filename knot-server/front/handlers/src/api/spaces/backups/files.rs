@@ -109,7 +109,7 @@ async fn archive(
     let found = find_readable(&app, &caller, &key, &backup, &unescape(&path)).await?;
     let (reader, slot) = open(&app, &caller, &found.snapshot.reference).await?;
     reader.entry(&found.path).await.map_err(|error| found.problem(&app, &error))?;
-    let content = reader.pack(found.path.clone(), name_of(&found).to_vec());
+    let content = reader.pack(found.path.clone(), name_of(&found).to_vec(), None);
     Ok(attachment(app, caller, (&found, slot), &[name_of(&found), b".tar"].concat(), content))
 }
 
