@@ -92,25 +92,16 @@ pub(crate) async fn one(
     QueryParams(query): QueryParams<FileQuery>,
 ) -> Response {
     let caller = &visit.visitor.caller;
-    let problem = match find_readable(&app, caller, &key, &backup, &unescape(&query.path)).await {
-        Ok(found) => match Box::pin(read(&app, caller, &found, query.offset)).await {
-            Ok(opened) => {
-                let tab = BackupsTab { opened: Some(opened), ..tab(&app, &visit) };
-                return visit.show(&app, Ok(Tab::Backups(tab))).await;
-            }
-            // The user looks for a deleted file.
-            Err(problem) if problem.code == Code::NotFound && backup == LATEST => {
-                let versions = files::versions(&app, caller, &found, true).await;
-                if let Some(last) = versions.unwrap_or_default().first() {
-                    let path = in_query(&query.path);
-                    let to =
-                        format!("/spaces/{}/backups/{}?path={path}", found.space.id(), last.backup);
-                    return Redirect::to(&to).into_response();
-                }
-                Problem::new(Code::NotFound, format!("no backup has `{}`", query.path))
-            }
-            Err(problem) => problem,
-        },
+    let problem = match Box::pin(look_up(&app, caller, (&key, &backup), &query)).await {
+        Ok(Outcome::Opened(opened)) => {
+            let tab = BackupsTab { opened: Some(*opened), ..tab(&app, &visit) };
+            return visit.show(&app, Ok(Tab::Backups(tab))).await;
+        }
+        Ok(Outcome::Earlier(id)) => {
+            let (space, path) = (visit.space.id(), in_query(&query.path));
+            let to = format!("/spaces/{space}/backups/{id}?path={path}");
+            return Redirect::to(&to).into_response();
+        }
         Err(problem) => problem,
     };
     if ![Code::NotFound, Code::UpstreamFailed].contains(&problem.code) {
@@ -126,12 +117,31 @@ fn tab(app: &App, visit: &SpaceVisit) -> BackupsTab {
     BackupsTab { list, may_replace: visit.may(SpaceAction::Volumes), ..BackupsTab::default() }
 }
 
-async fn read(
+/// The result of the search for a path.
+enum Outcome {
+    Opened(Box<OpenedBackup>),
+    /// The file was deleted, and the backup with this id is the last one that has it.
+    Earlier(String),
+}
+
+async fn look_up(
     app: &App,
     caller: &Caller,
-    found: &Readable,
-    offset: usize,
-) -> Result<OpenedBackup, Problem> {
+    (key, backup): (&str, &str),
+    query: &FileQuery,
+) -> Result<Outcome, Problem> {
+    let typed = unescape(&query.path);
+    let found = &find_readable(app, caller, key, backup, &typed).await?;
+    let (reader, _slot) = open(app, caller, &found.snapshot.reference).await?;
+    let entry = match reader.entry(&found.path).await.map_err(|error| found.problem(app, &error)) {
+        Err(problem) if problem.code == Code::NotFound && backup == LATEST => {
+            let versions = files::versions(app, caller, found, true, Some(reader)).await?;
+            let last = versions.into_iter().next().map(|last| Outcome::Earlier(last.backup));
+            let detail = format!("no backup has `{}`", query.path);
+            return last.ok_or_else(|| Problem::new(Code::NotFound, detail));
+        }
+        entry => entry?,
+    };
     let (parts, path) = (parts(app, found), escape(&found.path));
     let mut steps = Vec::new();
     for part in &parts {
@@ -147,22 +157,19 @@ async fn read(
             steps.push((name.to_owned(), walked.clone()));
         }
     }
-    let (reader, slot) = open(app, caller, &found.snapshot.reference).await?;
-    let entry = reader.entry(&found.path).await.map_err(|error| found.problem(app, &error))?;
     let content = match entry.kind {
         _ if steps.is_empty() => BackupContent::Parts(parts),
         Kind::Directory => {
-            BackupContent::Directory(files::directory(app, found, &reader, offset).await?)
+            BackupContent::Directory(files::directory(app, found, &reader, query.offset).await?)
         }
         _ => {
-            let changes = files::changes(app, found, reader).await;
-            drop(slot);
-            let versions = files::versions(app, caller, found, true).await?;
+            let changes = files::changes(app, found, reader.clone()).await;
+            let versions = files::versions(app, caller, found, true, Some(reader)).await?;
             BackupContent::File(files::show(&entry), changes, versions)
         }
     };
     let (id, in_space) = (found.snapshot.reference.id.clone(), found.paths.shown(&found.path));
-    Ok(OpenedBackup { id, path, in_space, steps, content })
+    Ok(Outcome::Opened(Box::new(OpenedBackup { id, path, in_space, steps, content })))
 }
 
 /// Returns the trees of a backup that have files of users.

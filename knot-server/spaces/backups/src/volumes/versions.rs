@@ -13,7 +13,7 @@ const AT_ONCE: usize = 8;
 
 impl Repositories {
     /// Returns each version of the entry at a path, with the first of the `snapshots` that has it. Damaged snapshots
-    /// have none.
+    /// have none. The repository of the `opened` snapshot is not opened again.
     ///
     /// # Errors
     /// A repository cannot be read.
@@ -21,9 +21,11 @@ impl Repositories {
         &self,
         snapshots: Vec<SnapshotRef>,
         path: &[u8],
+        opened: Option<Reader>,
     ) -> Result<Vec<(SnapshotRef, Entry)>, Error> {
         // Opening a repository reads its index, which all its snapshots share.
         let (mut repositories, mut reads) = (BTreeMap::<String, Reader>::new(), Vec::new());
+        repositories.extend(opened.map(|reader| (reader.repository.name.clone(), reader)));
         for snapshot in snapshots {
             if !repositories.contains_key(&snapshot.repository) {
                 match self.open(&snapshot).await {

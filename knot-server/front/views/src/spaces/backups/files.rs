@@ -49,19 +49,20 @@ pub async fn directory(
 }
 
 /// Returns the versions of a path in the backups that the caller can open: in `all`, or else up to the found one.
+/// The request must have a slot, and may have `opened` that backup.
 pub async fn versions(
     app: &App,
     caller: &Caller,
     found: &Readable,
     all: bool,
+    opened: Option<Reader>,
 ) -> Result<Vec<BackupVersion>, Problem> {
     let Readable { space, snapshot, path, .. } = found;
     let listed = catalogue::of_space(&app.replica, space.id()).into_iter();
     let listed = listed.skip_while(|one| !all && one.reference != snapshot.reference);
     let usable = Vec::from_iter(listed.filter(|one| refusal(app, caller, space, one).is_none()));
-    let _slot = app.open_backups.wait(caller.user).await?;
     let references = usable.iter().map(|one| one.reference.clone()).collect();
-    let versions = app.backups.versions(references, path).await;
+    let versions = app.backups.versions(references, path, opened).await;
     let versions = versions.map_err(|error| found.problem(app, &error))?.into_iter();
     let version = |(reference, entry): (SnapshotRef, Entry)| {
         let time = usable.iter().find(|one| one.reference == reference)?.time.to_string();

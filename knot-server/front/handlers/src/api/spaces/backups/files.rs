@@ -76,7 +76,8 @@ async fn versions(
     QueryParams(FileQuery { path, .. }): QueryParams<FileQuery>,
 ) -> Result<WithToken<Json<BackupVersions>>, Problem> {
     let found = find_readable(&app, &caller, &key, &backup, &unescape(&path)).await?;
-    let versions = files::versions(&app, &caller, &found, backup == LATEST).await?;
+    let _slot = app.open_backups.wait(caller.user).await?;
+    let versions = files::versions(&app, &caller, &found, backup == LATEST, None).await?;
     Ok(caller.answer(Json(BackupVersions { versions }), &document_token(&found.space)))
 }
 
