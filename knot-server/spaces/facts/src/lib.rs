@@ -21,6 +21,7 @@ pub mod image_stock;
 pub mod indexes;
 pub mod journal;
 pub mod last_files;
+pub mod layout;
 pub mod logs;
 pub mod mask;
 pub mod migrations;

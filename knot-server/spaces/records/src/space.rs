@@ -132,6 +132,9 @@ pub struct SpaceStatus {
     /// The users of the newest generation. Releases up to 0.4 do not write them.
     #[serde(default, skip_serializing_if = "Audience::is_empty")]
     pub audience: Audience,
+    /// The home directory that the image of the last start has named for the user. Releases up to 0.4 do not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_home: Option<String>,
 }
 
 /// The times from which a home counts towards the deletion of a space, by its own clock.

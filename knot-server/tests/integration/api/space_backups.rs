@@ -14,6 +14,7 @@ use knot_core::{
 };
 use knot_facts::migrations::owners;
 use knot_records::{BackupFailure, Snapshot, SpaceBackups, SpaceStatus};
+use knot_server_rules::spaces::backups::paths::Paths;
 use reqwest::Method;
 use serde_json::json;
 use tempfile::TempDir;
@@ -127,6 +128,20 @@ async fn only_users_who_may_enter_a_space_read_its_backups() {
     bert.post(&restore, json!({"name": "copy"})).await.ok();
     root.apply(&format!("{TEMPLATE}features: {{exec: false}}\n")).await.ok();
     anna.get(&file(&space)).await.problem("forbidden");
+}
+
+#[tokio::test]
+async fn the_home_directory_is_the_recorded_one_whatever_the_names_of_volumes() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.apply(&TEMPLATE.replace("/data}", "/data, home: /srv}")).await.ok();
+    let id: Id<Space> = root.create_space("dev", "box").await.parse().unwrap();
+    let space = server.replica.get(id).unwrap();
+    let in_backup = || Paths::of(&server.replica, &space).in_backup(b"~/notes").ok();
+    assert_eq!(in_backup(), None);
+    let status = SpaceStatus { user_home: Some("/data/anna".to_owned()), ..SpaceStatus::default() };
+    server.replica.publish_record(space.id(), &status).await.unwrap();
+    assert_eq!(in_backup(), Some(b"volumes/data/anna/notes".to_vec()));
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use crate::record::ran_with;
 
 /// Returns the newest record in which a space has run, on any member. For a copy that has never run, it is that of
 /// the original.
-pub(super) fn record(replica: &Replica, space: &Doc<Space>) -> Option<SpaceStatus> {
+fn record(replica: &Replica, space: &Doc<Space>) -> Option<SpaceStatus> {
     let servers = replica.list::<Server>();
     let newest = |id: Id<Space>| {
         let of =

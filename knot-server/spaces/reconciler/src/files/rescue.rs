@@ -29,7 +29,8 @@ use knot_core::{
 };
 use knot_engine::rescue::ImageUser;
 use knot_facts::{
-    failure::Failure, host_policy, indexes::is_being_copied, resolved_template::public_values,
+    failure::Failure, host_policy, indexes::is_being_copied, layout::Places,
+    resolved_template::public_values,
 };
 use knot_records::SpaceStatus;
 use knot_templates::render;
@@ -41,9 +42,8 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
-    last_run,
     storage::{Location, Storage},
-    volumes::{self, HOME_VOLUME, OTHER_VOLUMES, PREVIOUS_PATH},
+    volumes::{self, OTHER_VOLUMES, PREVIOUS_PATH},
 };
 use crate::{
     context::{
@@ -260,15 +260,12 @@ async fn layout(
     let ran = storage.earlier().await.unwrap_or_else(|| storage.template.clone());
     let names = public_values(replica, space, &ran);
     let fill = |text: &String| render::text("volumes", text, &names).ok();
-    let workspace = last_run::record(replica, space).and_then(|status| status.workspace);
-    let mut declared = workspace.unwrap_or_default().volumes;
-    declared
-        .extend(ran.volumes.iter().filter_map(|(name, path)| Some((name.clone(), fill(path)?))));
-    let paths = paths(storage, trees, &declared);
+    let is_system = |tree: &Tree| matches!(as_system(tree), Some(SystemVolume::Current(_)));
+    let system = trees.iter().find(|(tree, _)| is_system(tree)).map(|(_, one)| one.id());
     let image = storage.resolve(&ran).map(|filled| filled.template.image).ok();
     let image = image.or_else(|| fill(&ran.image)).filter(|image| !image.is_empty());
     let user = match storage.driver.rescue() {
-        Some(engine) => engine.image_user(paths.get("/").copied(), image.as_deref()).await?,
+        Some(engine) => engine.image_user(system, image.as_deref()).await?,
         None => None,
     };
     let sudo = Template { allow_sudo: true, platform: ran.platform.clone(), ..Template::default() };
@@ -282,20 +279,18 @@ async fn layout(
     };
     // A repository chooses its own user.
     let of_image = user.filter(|_| !ran.devcontainer || space.repository.is_none());
-    let home = match ran.environment.get("HOME") {
-        Some(home) => fill(home),
-        None => of_image.map_or_else(|| declared.remove(HOME_VOLUME), |user| user.home),
-    };
+    let Places { mounts, home, .. } =
+        Places::of(replica, space, &ran, of_image.and_then(|user| user.home));
     let readable =
         trees.iter().filter(|(tree, _)| is_unused(storage, tree)).map(|(_, one)| one.id());
-    Ok(Layout { trees: paths, home, rights, readable: readable.collect() })
+    Ok(Layout { trees: paths(storage, trees, &mounts), home, rights, readable: readable.collect() })
 }
 
-/// Returns the ids of the trees by their paths. `declared` has mount points by volume name.
+/// Returns the ids of the trees by their paths.
 fn paths(
     storage: &Storage<'_>,
     trees: &BTreeMap<Tree, Location>,
-    declared: &BTreeMap<String, String>,
+    mounts: &BTreeMap<Tree, String>,
 ) -> BTreeMap<String, Uuid> {
     let number = |tree: &Tree| match as_system(tree) {
         Some(SystemVolume::Previous(number, "")) => Some(number),
@@ -309,11 +304,9 @@ fn paths(
         let path = match as_system(tree) {
             Some(SystemVolume::Current(_)) => Some("/"),
             Some(_) if newest.is_some() && number(tree) == newest => Some(PREVIOUS_PATH),
-            _ if volume.is_attached(volume.id()) => Some(volume.path.as_str()),
-            _ if volume.dropped => None,
-            _ => Some(declared.get(&volume.name).unwrap_or(&volume.image_path).as_str()),
+            _ => mounts.get(tree).map(String::as_str),
         };
-        let path = path.filter(|path| !path.is_empty() && !paths.contains_key(*path));
+        let path = path.filter(|path| !paths.contains_key(*path));
         let other = || format!("{OTHER_VOLUMES}/{}", volume.name);
         paths.insert(path.map_or_else(other, str::to_owned), location.id());
     }

@@ -53,8 +53,6 @@ pub(crate) use self::{
 use super::origins;
 use crate::{context::Context, migrations};
 
-/// The name of the volume with the home directory of a development container's user.
-pub(crate) const HOME_VOLUME: &str = "user-home";
 /// The mount point of the space's newest previous changes.
 pub(crate) const PREVIOUS_PATH: &str = "/.previous";
 

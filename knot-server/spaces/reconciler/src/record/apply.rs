@@ -97,6 +97,7 @@ fn change(status: &mut SpaceStatus, event: Event, now: Timestamp) {
         Event::StartBegun(start) => *status = begin(take(status), start, now),
         Event::SetUp(workspace) => status.workspace = workspace,
         Event::Equipped { fits_guests } => status.fits_guests = fits_guests,
+        Event::UserHomeFound(home) => status.user_home = Some(home),
         Event::OldFilesMounted => status.audience.has_old_files = true,
         Event::ReservedGiven => status.audience.has_reserved = true,
         Event::GuestsAdded(guests) => status.audience.guests.extend(guests),
@@ -283,6 +284,7 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
         files: before.files,
         work: before.work,
         work_files: before.work_files,
+        user_home: before.user_home,
         ..SpaceStatus::default()
     }
 }

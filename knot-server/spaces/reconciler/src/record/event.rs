@@ -27,6 +27,8 @@ pub(crate) enum Event {
     SetUp(Option<Box<WorkspaceStatus>>),
     /// The generation is about to get its secrets and its network: whether guests may enter it without a consent.
     Equipped { fits_guests: bool },
+    /// The image of the generation names this home directory for the user.
+    UserHomeFound(String),
     /// The generation is about to get previous changes or unused volumes.
     OldFilesMounted,
     /// The generation is about to get secrets or powers that are only for the users of its template.
@@ -112,6 +114,7 @@ impl Event {
             Self::Files(_)
                 | Self::SetUp(_)
                 | Self::Equipped { .. }
+                | Self::UserHomeFound(_)
                 | Self::OldFilesMounted
                 | Self::ReservedGiven
                 | Self::GuestsAdded(_)

@@ -15,6 +15,7 @@ use knot_engine::{InstanceSpec, Progress};
 use knot_facts::{
     failure::{Failure, StartFailure},
     indexes::volumes_of,
+    layout::HOME_VOLUME,
 };
 use knot_records::{NoticeTopic, Omission};
 
@@ -29,13 +30,15 @@ use super::{
     starter::{Dependencies, Startup},
 };
 use crate::{
-    files::volumes::{self, HOME_VOLUME, OTHER_VOLUMES},
+    files::volumes::{self, OTHER_VOLUMES},
     migrations::services::spare,
-    record::{self, notices},
+    record::{self, Event, notices},
 };
 
 /// Maximum number of named ports and of missing secrets in a record, and the length of each name.
 const MAX_NAMES: usize = 64;
+/// Maximum length of the home directory in a record, in bytes.
+const MAX_HOME_LEN: usize = 256;
 
 /// A space that is ready to be started.
 pub(crate) struct Layout {
@@ -94,6 +97,7 @@ impl Setup<'_> {
         let of_image = self.add_image_volumes(&mut draft, progress).await?;
         let has_images = self.examine_services(&mut draft.services, &mut draft.caches).await;
         self.add_volumes(&mut draft, has_images && !self.is_makeshift(origin));
+        self.note_user_home(origin, &draft.spec.image).boxed().await?;
         let used = BTreeSet::from_iter(draft.volumes.keys().cloned());
         self.empty_volumes(&used).boxed().await?;
         volumes::aside::reattach(self.context, self.space, &**self.driver, &used).boxed().await?;
@@ -220,6 +224,24 @@ impl Setup<'_> {
                 },
             },
         })
+    }
+
+    /// Records the home directory of the user, so that servers without the image know where `~` is in backups.
+    async fn note_user_home(&self, origin: &Origin, image: &str) -> Result<(), Failure> {
+        let home = match (origin, self.driver.rescue()) {
+            (Origin::Repository { saved, .. }, _) => saved.home.clone(),
+            // The start does not need the answer.
+            (_, Some(engine)) => {
+                engine.image_user(None, Some(image)).await.ok().flatten().and_then(|user| user.home)
+            }
+            (_, None) => None,
+        };
+        let known = record::read(self.context, self.space.id()).user_home;
+        let home = home.filter(|home| home.len() <= MAX_HOME_LEN && is_path(home));
+        if let Some(home) = home.filter(|home| known.as_ref() != Some(home)) {
+            record::write(self.context, self.space.id(), Event::UserHomeFound(home)).await?;
+        }
+        Ok(())
     }
 
     /// Empties those of the `used` volumes for which the previous generation has ended.

@@ -3,23 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_backups::volumes::{catalogue, lineage};
+use knot_backups::volumes::catalogue;
 use knot_core::{
     agent::workspace::OTHER_VOLUMES,
     model::{Repository, Space, SystemVolume, Tree},
     replica::{Doc, Replica},
 };
 use knot_engine::Platform;
-use knot_facts::{
-    backups::coverage::template_of, indexes::volumes_of, resolved_template::public_values,
-};
+use knot_facts::{backups::coverage::template_of, layout::Places};
 use knot_input::repository::Url;
-use knot_records::{SpaceStatus, WorkspaceStatus};
 use knot_server_state::problem::{Code, Problem};
-use knot_templates::render;
-
-/// The volumes that have a home directory: that of a development container's user, and that of the starters.
-const HOME_VOLUMES: [&str; 2] = ["user-home", "home"];
 
 /// The names in a path.
 type Names = Vec<Vec<u8>>;
@@ -42,43 +35,22 @@ impl Paths {
     /// Reads the paths of a space.
     pub fn of(replica: &Replica, space: &Doc<Space>) -> Self {
         let template = template_of(replica, space).as_deref().cloned().unwrap_or_default();
-        let values = public_values(replica, space, &template);
-        let fill = |text: &String| render::text("volumes", text, &values).ok();
         let is_local = template.platform == Platform::Local.as_str();
-        let WorkspaceStatus { volumes: mut declared, reported, .. } = last_set_up(replica, space);
-        let of_template = template.volumes.iter();
-        declared.extend(of_template.filter_map(|(name, path)| Some((name.clone(), fill(path)?))));
-        let url = space.repository.as_ref().and_then(|one| Url::parse(&one.url).ok());
-        let checkout = url.map(|url| match is_local {
-            true => url.name(),
-            false => {
-                let usual = format!("/workspaces/{}", url.name());
-                declared.entry(Repository::VOLUME.to_owned()).or_insert(usual).clone()
-            }
-        });
-        let of_volume = || HOME_VOLUMES.iter().find_map(|name| declared.get(*name).cloned());
-        let (top, home) = match is_local {
-            true => (Tree::Home, Some(String::new())),
-            false => (
-                Tree::Volume(SystemVolume::Current("").to_string()),
-                template.environment.get("HOME").and_then(fill).or_else(of_volume),
-            ),
+        let Places { mounts, home, folder } = Places::of(replica, space, &template, None);
+        let (top, home, folder) = if is_local {
+            let url = space.repository.as_ref().and_then(|one| Url::parse(&one.url).ok());
+            (Tree::Home, Some(String::new()), url.map(|url| url.name()))
+        } else {
+            let checkout = mounts.get(&Tree::Volume(Repository::VOLUME.to_owned()));
+            let checkout = checkout.filter(|_| space.repository.is_some()).cloned();
+            (Tree::Volume(SystemVolume::Current("").to_string()), home, folder.or(checkout))
         };
-        let mut mounts = vec![(String::new(), top)];
-        for volume in volumes_of(replica, space.id()) {
-            let (tree, is_attached) = (volume.tree(volume.id()), volume.is_attached(volume.id()));
-            let path = if is_attached { &volume.path } else { &volume.image_path };
-            if !path.is_empty() && (is_attached || !volume.dropped) {
-                mounts.push((path.clone(), tree));
-            }
-        }
-        mounts.extend(declared.into_iter().map(|(name, path)| (path, Tree::Volume(name))));
-        let opened = Some(reported.folder).filter(|folder| !is_local && !folder.is_empty());
+        let mounts = [(top, String::new())].into_iter().chain(mounts);
         let snapshots = catalogue::of_space(replica, space.id());
         Self {
             roots: snapshots.iter().flat_map(|one| one.roots.keys()).map(names).collect(),
-            mounts: mounts.iter().map(|(at, tree)| (names(at), names(tree.to_string()))).collect(),
-            folder: opened.or(checkout).or(home.clone()).map(names),
+            mounts: mounts.map(|(tree, at)| (names(at), names(tree.to_string()))).collect(),
+            folder: folder.or(home.clone()).map(names),
             home: home.map(names),
             is_local,
         }
@@ -133,15 +105,6 @@ impl Paths {
 pub(super) fn tree_of(path: &[u8]) -> Option<Tree> {
     let names = names(path);
     (1..=2).find_map(|count| String::from_utf8(names.get(..count)?.join(&b'/')).ok()?.parse().ok())
-}
-
-/// Returns the set-up of the last start that had one, also before an undelete.
-fn last_set_up(replica: &Replica, space: &Doc<Space>) -> WorkspaceStatus {
-    let of_id = |id| {
-        let all = replica.all_records::<SpaceStatus>(id).into_iter().map(|(_, status)| status);
-        all.filter(|one| one.workspace.is_some()).max_by_key(|one| one.generation)?.workspace
-    };
-    *lineage::ids(replica, space.id()).find_map(of_id).unwrap_or_default()
 }
 
 /// Splits a path, and resolves `.` and `..`.
