@@ -1,5 +1,7 @@
 //! `knot backup restore`: brings back all files of a space, some of its volumes, or one path.
 
+use std::time::Duration;
+
 use clap::Args;
 use knot_api::{Desired, RestoreBackup, Space, UndoRestore, routes, short};
 
@@ -15,6 +17,9 @@ use crate::{
     text::clean,
     wait::{Expectation, Goal},
 };
+
+/// How often to ask again while files that were set aside wait for their backup.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
@@ -32,8 +37,8 @@ pub(crate) struct Restore {
     /// Replace only the volumes of this service, and restart the space
     #[arg(long, value_name = "NAME", group = "part")]
     service: Option<String>,
-    /// Start a new space with this name and the backup's files instead
-    #[arg(long, value_name = "NAME", group = "part")]
+    /// Start a new space with this name and these files instead; for PATH, it gets the whole volume
+    #[arg(long, value_name = "NAME")]
     new: Option<String>,
     #[command(flatten)]
     wait: Wait,
@@ -58,16 +63,30 @@ pub(super) async fn run(
         {
             from.choose(context, &last.backup, &last.time);
         }
-        ensure_running(context, client, before, Entry::Program).await?;
+        if new.is_none() {
+            ensure_running(context, client, before, Entry::Program).await?;
+        }
     }
     let request = RestoreBackup { name: new, path, delete, volumes, service };
     let target = from.target(routes::RESTORE_BACKUP);
-    let space: ApiResponse<Space> = match request.name {
-        Some(_) => create::space(client, &target, &request, None).await?,
-        None => client.transfer(&target, &[], Body::Json(&request)).await?,
+    let progress = Progress::new(&from.space, context.shows_progress());
+    let space: ApiResponse<Space> = loop {
+        let sent = match request.name {
+            Some(_) => create::space(client, &target, &request, None).await,
+            None => client.transfer(&target, &[], Body::Json(&request)).await,
+        };
+        let is_patient = wait.limit().is_some_and(|limit| progress.elapsed() < limit);
+        match sent {
+            Err(why) if why.has_code("backup_pending") && is_patient => {
+                progress.report(&why.to_string())
+            }
+            sent => break sent?,
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     };
+    drop(progress);
     let name = clean(&space.value.name);
-    if let Some(path) = &request.path {
+    if let (Some(path), None) = (&request.path, &request.name) {
         for note in &space.value.effects {
             eprintln!("Note: {}", clean(note));
         }

@@ -89,6 +89,8 @@ codes! {
     UserInUse = "user_in_use", CONFLICT, "The user owns spaces";
     /// The home is still stopping or backing up the deleted space. Undelete it afterwards.
     StillDeleting = "still_deleting", CONFLICT, "The space is still being deleted";
+    /// The files were set aside, and their backup is not written yet. Repeat the request afterwards.
+    BackupPending = "backup_pending", CONFLICT, "The backup is not written yet";
     /// A template is restricted to this group.
     GroupInUse = "group_in_use", CONFLICT, "The group is in use";
     /// No reachable server has the engine.

@@ -71,6 +71,11 @@ pub struct SetAside {
 }
 
 impl SetAside {
+    /// Returns whether these are unused volumes.
+    pub fn is_unused(&self) -> bool {
+        self.volumes.iter().any(|one| one.unused)
+    }
+
     /// Returns the names of the volumes, for a table.
     pub fn names(&self) -> String {
         Vec::from_iter(self.volumes.iter().map(|one| one.name.as_str())).join(", ")
@@ -169,7 +174,8 @@ pub struct BackupEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreBackup {
-    /// The name of a new space, which is started. By default, the backup's own space gets the files.
+    /// The name of a new space, which is started. By default, the backup's own space gets the files. With `path`, the new
+    /// space gets the whole volume that has it. A repository's space always gets the checkout too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// One file or directory to put back into the running space. Files that the backup lacks stay.

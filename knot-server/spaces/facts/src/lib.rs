@@ -12,6 +12,7 @@ pub mod editor;
 pub mod engine_proofs;
 pub mod expiry;
 pub mod failure;
+pub mod first_trees;
 pub mod freshness;
 pub mod guests;
 mod holder;

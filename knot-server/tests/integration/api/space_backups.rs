@@ -12,7 +12,7 @@ use knot_core::{
     id::Id,
     model::{ObservedState, Ownership, Role, Space, Tree},
 };
-use knot_facts::migrations::owners;
+use knot_facts::{first_trees, migrations::owners};
 use knot_records::{BackupFailure, Snapshot, SpaceBackups, SpaceStatus};
 use knot_server_rules::spaces::backups::paths::Paths;
 use reqwest::Method;
@@ -126,6 +126,10 @@ async fn only_users_who_may_enter_a_space_read_its_backups() {
     let restore = format!("{list}/latest/restore");
     bert.post(&restore, json!({})).await.problem("forbidden");
     bert.post(&restore, json!({"name": "copy"})).await.ok();
+    let part = bert.post(&restore, json!({"name": "part", "path": "home/page.html"})).await.ok();
+    let part = server.space(part["id"].as_str().unwrap());
+    assert_eq!(Vec::from_iter(first_trees::of(&part)), [(Tree::Home, Tree::Home)]);
+    bert.post(&restore, json!({"name": "none", "path": "home/none"})).await.problem("not_found");
     root.apply(&format!("{TEMPLATE}features: {{exec: false}}\n")).await.ok();
     anna.get(&file(&space)).await.problem("forbidden");
 }

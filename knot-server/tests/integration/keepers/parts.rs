@@ -65,4 +65,17 @@ fn a_file_a_directory_and_a_volume_come_back_and_each_restore_can_be_undone() {
         before["id"].as_str().unwrap()
     ));
     assert_eq!(site.shell("dev", "cat data/db"), "lost\n");
+
+    // The newest set has the rows, as an unused volume.
+    let list: Value = serde_json::from_str(&site.knot("backup ls dev --json")).unwrap();
+    let mut all = list["backups"].as_array().unwrap().iter();
+    let set = all.find(|one| !one["set_aside"].is_null()).unwrap()["id"].as_str().unwrap();
+    back_up(&site);
+    site.knot(&format!("backup restore dev --backup {set} --new other"));
+    assert_eq!(site.shell("other", "cat data/db; test ! -e src"), "rows\n");
+    site.knot(&format!("backup restore dev data/db --backup {set}"));
+    assert_eq!(site.shell("dev", "cat data/db"), "rows\n");
+    assert!(
+        site.refused(&format!("backup restore dev src/a --backup {set}")).contains("in none of")
+    );
 }

@@ -2,6 +2,7 @@
 
 pub mod aside;
 mod checkpoint;
+pub mod new_space;
 pub mod paths;
 pub mod put_back;
 pub mod volumes;
@@ -14,7 +15,7 @@ use knot_core::{
     model::{DesiredState, SnapshotRef, Space},
     replica::{Committed, Doc},
 };
-use knot_facts::backups::Coverage;
+use knot_facts::{aside::Aside, backups::Coverage};
 use knot_records::{BackupReason, Snapshot};
 use knot_server_state::{
     access::{Caller, Feature, Lookup, lookup::find_with_feature, permissions::SpaceAction},
@@ -22,7 +23,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use self::paths::Paths;
+use self::{new_space::Part, paths::Paths};
 use super::{
     before_share, change, duplicate, former_owners, keeper_reach,
     lifecycle::{self, Created, FirstFiles},
@@ -47,12 +48,16 @@ enum Occasion {
 pub struct Readable {
     /// The space.
     pub space: Doc<Space>,
+    /// The id that names these files in further requests.
+    pub id: String,
     /// The backup.
     pub snapshot: Snapshot,
     /// The paths of the space.
     pub paths: Paths,
     /// The path in the backup.
     pub path: Vec<u8>,
+    /// The path that a backup has for the file that this one replaces. It differs only for an unused volume.
+    pub place: Vec<u8>,
     /// The path as the user has typed it.
     typed: String,
 }
@@ -162,23 +167,23 @@ async fn find_to_restore(
 pub async fn restore_as(
     app: &App,
     caller: &Caller,
-    key: &str,
-    backup: &str,
+    (key, backup): (&str, &str),
     name: String,
+    part: Part,
     idempotency_key: Option<&[u8]>,
 ) -> Result<Created, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
-    let snapshot = find(app, caller, &space, backup)?;
+    let (snapshot, trees) = new_space::choose(app, caller, &space, backup, part).await?;
     keeper_reach::check(app, &snapshot.reference)?;
     let new = duplicate::request_like(app, caller, &space, name).await?;
     let work = newer_work::of(app, &space, &snapshot);
     let home = work.as_ref().and_then(|work| newer_work::home_for(app, caller, &space, work));
     let wish = home.map_or(Wish::Any, Wish::Preferred);
-    let fetched = work.filter(|_| newer_work::is_fetched_by(caller, &space));
+    let fetched = work.filter(|_| trees.is_empty() && newer_work::is_fetched_by(caller, &space));
     if fetched.is_some() {
         open(app, caller, &snapshot.reference).await?;
     }
-    let files = Some(FirstFiles::Snapshot(snapshot.reference.clone()));
+    let files = Some(FirstFiles::Snapshot(snapshot.reference.clone(), trees));
     let created =
         lifecycle::create_with(app, caller, idempotency_key, new, wish, files, Some(&space))
             .await?;
@@ -208,17 +213,24 @@ pub async fn find_readable(
         let is_state = |one: &Snapshot| one.reason != BackupReason::Archived && !is_hidden(one);
         all.into_iter().flatten().find(is_state).unwrap_or(latest)
     });
-    let snapshot = latest.map_or_else(
-        || find(app, caller, &space, backup),
-        |one| check_owner(app, caller, &space, one),
-    )?;
-    Ok(Readable {
-        space,
-        snapshot,
-        paths,
-        path,
-        typed: String::from_utf8_lossy(typed).into_owned(),
-    })
+    let (snapshot, set) = match latest {
+        Some(one) => (check_owner(app, caller, &space, one)?, None),
+        None => find_with_set(app, caller, &space, backup)?,
+    };
+    let typed = String::from_utf8_lossy(typed).into_owned();
+    let (id, (path, place)) = match set.filter(aside::is_unused) {
+        Some(files) => {
+            let found = aside::locate(app, &files, &path).ok_or_else(|| {
+                let detail = format!(
+                    "cannot find `{typed}`: it is in none of the volumes that were set aside"
+                );
+                Problem::new(Code::NotFound, detail)
+            })?;
+            (files.set.id, found)
+        }
+        None => (snapshot.reference.id.clone(), (path.clone(), path)),
+    };
+    Ok(Readable { space, id, snapshot, paths, path, place, typed })
 }
 
 /// Returns why a caller who may enter a space cannot open one of its backups now.
@@ -276,11 +288,20 @@ pub fn is_directory(path: &str) -> Problem {
 /// Finds a backup among those of one space. Repositories also have the backups of other users. The id of files that were
 /// set aside stands for their backup.
 fn find(app: &App, caller: &Caller, space: &Doc<Space>, key: &str) -> Result<Snapshot, Problem> {
+    find_with_set(app, caller, space, key).map(|(snapshot, _)| snapshot)
+}
+
+/// Like [`find`], with the set that the key names.
+fn find_with_set(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    key: &str,
+) -> Result<(Snapshot, Option<Aside>), Problem> {
     if let Some(files) = aside::find(app, caller, space, key)? {
         aside::check(caller, space, &files)?;
-        let backup = aside::backup_of(app, space, &files);
-        let backup = backup.ok_or_else(|| aside::without_backup(app, space, &files))?;
-        return check_owner(app, caller, space, backup);
+        let backup = aside::source(app, space, &files)?;
+        return Ok((check_owner(app, caller, space, backup)?, Some(files)));
     }
     let mut found = catalogue::of_space(&app.replica, space.id());
     found.retain(|snapshot| snapshot.reference.id.starts_with(key));
@@ -295,7 +316,7 @@ fn find(app: &App, caller: &Caller, space: &Doc<Space>, key: &str) -> Result<Sna
         let detail = format!("{name} has no backup `{key}`: see `knot backup ls {name}`");
         Problem::new(Code::NotFound, detail)
     });
-    check_owner(app, caller, space, found?)
+    Ok((check_owner(app, caller, space, found?)?, None))
 }
 
 fn ambiguous(key: &str) -> Problem {

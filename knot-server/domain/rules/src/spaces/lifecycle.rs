@@ -11,7 +11,11 @@ use knot_core::{
     names::Purpose,
     replica::{Batch, Committed, Doc},
 };
-use knot_facts::{expiry, resolved_template};
+use knot_facts::{
+    expiry,
+    first_trees::{self, FirstTrees},
+    resolved_template,
+};
 use knot_input::repository::Url;
 use knot_records::SpaceStatus;
 use knot_server_monitoring::activity::notes::note_document;
@@ -63,12 +67,13 @@ pub async fn create(
     files: Option<model::SnapshotRef>,
 ) -> Result<Created, Problem> {
     let wish = wanted.server.take().map_or(place::Wish::Any, place::Wish::Named);
-    create_with(app, caller, key, wanted, wish, files.map(FirstFiles::Snapshot), None).await
+    let files = files.map(|snapshot| FirstFiles::Snapshot(snapshot, FirstTrees::new()));
+    create_with(app, caller, key, wanted, wish, files, None).await
 }
 
 /// The files that a new space begins with.
 pub(super) enum FirstFiles {
-    Snapshot(model::SnapshotRef),
+    Snapshot(model::SnapshotRef, FirstTrees),
     /// Those of a space on the same home.
     Original(Id<Space>),
 }
@@ -218,7 +223,8 @@ pub(super) async fn create_with(
             Space::begin_copy(edit, placement);
         }
         match files {
-            Some(FirstFiles::Snapshot(snapshot)) => {
+            Some(FirstFiles::Snapshot(snapshot, trees)) => {
+                first_trees::request(edit, &snapshot, &trees);
                 edit.set_sparse(Space::restored_from, origin);
                 Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot));
             }
@@ -362,7 +368,7 @@ fn began_with(
     match files {
         Some(FirstFiles::Original(original)) => space.original == Some(*original),
         // The latest backup may be another one by now.
-        Some(FirstFiles::Snapshot(_)) => is_restored,
+        Some(FirstFiles::Snapshot(..)) => is_restored,
         None => {
             space.original.is_none()
                 && !is_restored

@@ -104,7 +104,7 @@ pub(crate) async fn one(
         }
         Err(problem) => problem,
     };
-    if ![Code::NotFound, Code::UpstreamFailed].contains(&problem.code) {
+    if ![Code::NotFound, Code::BackupPending, Code::UpstreamFailed].contains(&problem.code) {
         return visit.show(&app, Err(problem)).await;
     }
     let tab = BackupsTab { problem: Some(problem.detail), ..tab(&app, &visit) };
@@ -168,7 +168,7 @@ async fn look_up(
             BackupContent::File(files::show(&entry), changes, versions)
         }
     };
-    let (id, in_space) = (found.snapshot.reference.id.clone(), found.paths.shown(&found.path));
+    let (id, in_space) = (found.id.clone(), found.paths.shown(&found.place));
     Ok(Outcome::Opened(Box::new(OpenedBackup { id, path, in_space, steps, content })))
 }
 

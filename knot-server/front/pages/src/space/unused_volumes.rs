@@ -1,7 +1,7 @@
 //! The banners about the volumes of a space that no service uses, on the tab *Overview*. Each set has one.
 
 use askama::Template;
-use knot_api::SpaceBackup;
+use knot_api::{SetAside, SpaceBackup};
 use knot_core::{model::Space, replica::Doc};
 use knot_server_state::{
     access::{
@@ -25,7 +25,7 @@ struct Banners {
 pub(super) fn banners(app: &App, caller: &Caller, space: &Doc<Space>) -> String {
     let may_change = permissions::may(caller, space, SpaceAction::Volumes);
     let mut sets = if may_change { aside::all(app, caller, space) } else { Vec::new() };
-    sets.retain(|one| one.set_aside.iter().flat_map(|set| &set.volumes).any(|one| one.unused));
+    sets.retain(|one| one.set_aside.as_ref().is_some_and(SetAside::is_unused));
     let banners = Banners {
         space: Lookup::new(app).space_name(space),
         space_id: space.id().to_string(),

@@ -23,7 +23,7 @@ use knot_core::{
     model::{Placement, Space, Tree},
     replica::EditError,
 };
-use knot_facts::failure::Failure;
+use knot_facts::{failure::Failure, first_trees};
 use knot_records::{Incoming, Stage};
 
 pub use self::moving::CopyRequest;
@@ -91,6 +91,7 @@ pub(crate) async fn install(
     }
     let filled = context.replica.edit(id, Author::Server(context.me), move |edit| {
         edit.set(Space::filled, placement.max(edit.filled));
+        first_trees::end(edit);
         Ok(())
     });
     filled.await?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use knot_backups::keepers;
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -87,6 +88,17 @@ async fn the_owner_lists_restores_and_removes_sets() {
     let old = ServerStatus { version: "0.4.0".to_owned(), ..ServerStatus::default() };
     server.replica.publish_record(server.replica.me().document(), &old).await.unwrap();
     restore(&anna, space, &first, json!({})).await.problem("not_supported");
+}
+
+#[tokio::test]
+async fn a_new_space_waits_for_the_backup_of_a_set_only_if_one_can_come() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &ARCHIVES[..1]).await;
+    let id = record(&server, space, 1, &[ARCHIVES[0].to_string()]).await;
+    let refused = restore(&anna, space, &id, json!({"name": "new"})).await.problem("not_found");
+    assert!(refused["detail"].to_string().contains("backups are not set up"), "{refused}");
+    keepers::set_enabled(server.app.keys.keyring(), server.author(), true).await.unwrap();
+    restore(&anna, space, &id, json!({"name": "new"})).await.problem("backup_pending");
 }
 
 #[tokio::test]

@@ -8,18 +8,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_backups::volumes::{catalogue, newer_work::pending};
+use knot_backups::volumes::{catalogue, gaps, newer_work::pending};
 use knot_core::{
     model::{DesiredState, Space, Tree, Volume},
     names::Purpose,
     replica::{Batch, CausalityToken, Committed, Doc},
 };
 use knot_facts::aside::{Aside, Disk, of, removal_of_home};
-use knot_records::Snapshot;
+use knot_records::{AsideReason, BackupReason, Snapshot};
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
     app::{
-        App,
+        App, Reachability,
         cluster::{server_id, server_name},
     },
     problem::{Code, Problem},
@@ -27,7 +27,9 @@ use knot_server_state::{
 
 use super::{
     ambiguous, check_home,
+    paths::tree_of,
     volumes::{self, Choice},
+    why_disabled,
 };
 use crate::spaces::{
     before_share, duplicate, former_owners, newer_work,
@@ -37,7 +39,7 @@ use crate::spaces::{
 };
 
 /// Disks, by the names of the volumes that get their files.
-type Targets = BTreeMap<String, Disk>;
+pub(super) type Targets = BTreeMap<String, Disk>;
 
 /// Returns the sets of a space, newest first. A guest sees none, because they can be older than the share.
 pub fn visible(app: &App, caller: &Caller, space: &Doc<Space>) -> Vec<Aside> {
@@ -79,26 +81,68 @@ pub fn backup_of(app: &App, space: &Doc<Space>, files: &Aside) -> Option<Snapsho
     files.disks.iter().all(is_saved).then_some(backup)
 }
 
+/// Returns whether a set consists of unused volumes. The backups of the space have those, next to its other files.
+pub(super) fn is_unused(files: &Aside) -> bool {
+    files.disks.iter().all(|disk| disk.is_unused)
+}
+
+/// Returns the backup from which to read a set. For unused volumes, it lists only their trees.
+pub(super) fn source(app: &App, space: &Doc<Space>, files: &Aside) -> Result<Snapshot, Problem> {
+    if !is_unused(files) {
+        return backup_of(app, space, files).ok_or_else(|| without_backup(app, space, files));
+    }
+    let saved = files.disks.iter().filter(|disk| !is_cache(disk));
+    let roots = Vec::from_iter(saved.map(|disk| disk.tree().to_string()));
+    let has_them = |one: &Snapshot| {
+        let has =
+            |root: &String| one.roots.contains_key(root) && !gaps::has_gap_in(one, root.as_bytes());
+        // An earlier backup can have a volume from the time of its use.
+        one.reason != BackupReason::Archived
+            && files.set.time.is_none_or(|time| one.time >= time)
+            && roots.iter().all(has)
+    };
+    let found = catalogue::of_space(&app.replica, space.id()).into_iter().find(has_them);
+    let mut backup = found.ok_or_else(|| without_backup(app, space, files))?;
+    backup.roots.retain(|root, _| roots.contains(root));
+    Ok(backup)
+}
+
 /// Returns the problem for a request that needs the backup of a set, if that has none.
-pub(super) fn without_backup(app: &App, space: &Space, files: &Aside) -> Problem {
-    let name = &space.name;
-    let unused = files.disks.iter().find(|disk| disk.is_unused).and_then(Disk::plain);
-    let first = match files.server == space.placement.server {
-        true => String::new(),
-        false => format!("move {name} to {}, and then ", server_name(app, files.server)),
-    };
-    let detail = match unused {
+fn without_backup(app: &App, space: &Doc<Space>, files: &Aside) -> Problem {
+    let (name, server) = (&space.name, server_name(app, files.server));
+    let mut step = match files.disks.iter().find(|disk| disk.is_unused).map(name_of) {
         Some(volume) => format!(
-            "these files have no backup of their own: restore them as volumes, or copy them with \
-             `knot cp --unused -r {name}:/.volumes/{} .`",
-            volume.name
+            "restore them as volumes, or copy them with `knot cp --unused -r {name}:/.volumes/{volume} .`"
         ),
-        None => format!(
-            "this needs a backup of these files, and none is known: look for one with the reason `archived` in \
-             `knot backup ls {name}`, or {first}restore single volumes with `--volume`"
+        None if files.server == space.placement.server => {
+            "restore single volumes with `--volume`".to_owned()
+        }
+        None => format!("move {name} to {server}, and then restore single volumes with `--volume`"),
+    };
+    if files.disks.iter().any(|disk| disk.volume.is_none()) {
+        step += &format!("; an admin finds the home directory in `archive/` on {server}");
+    }
+    // Earlier releases have recorded neither a reason nor the backup.
+    let is_due = files.set.saved.is_none()
+        && files.set.reason != AsideReason::Unknown
+        && app.reachability(files.server) == Reachability::Reachable;
+    let (code, why) = match why_disabled(app, space) {
+        Some(why) => (Code::NotFound, format!("{why}; without one, {step}")),
+        None if is_unused(files) => (
+            Code::BackupPending,
+            format!("none has them yet: wait, or run `knot backup now {name}`"),
+        ),
+        None if is_due => {
+            (Code::BackupPending, format!("{server} has not written it yet: wait, or {step}"))
+        }
+        None => (
+            Code::NotFound,
+            format!(
+                "none is known: look for one with the reason `archived` in `knot backup ls {name}`, or {step}"
+            ),
         ),
     };
-    Problem::new(Code::NotFound, detail)
+    Problem::new(code, format!("this needs a backup of these files, but {why}"))
 }
 
 /// Restores a backup or a set into its space: the volumes of a `choice`, or else all of it.
@@ -137,6 +181,22 @@ pub async fn restore(
     }
 }
 
+/// Returns the path of a file of these unused volumes in a backup, and the path of the file that it would replace.
+/// `path` is either of the two, or a directory above them.
+pub(super) fn locate(app: &App, files: &Aside, path: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let of_disk = |disk: &Disk| {
+        let own = disk.tree().to_string().into_bytes();
+        let target = disk.target(&app.replica).map(|one| one.tree(one.id()).to_string());
+        let target = target.map_or_else(|| own.clone(), String::into_bytes);
+        let below =
+            |root: &[u8]| path.strip_prefix(root).filter(|rest| matches!(rest, [] | [b'/', ..]));
+        let rest = below(&own).or_else(|| below(&target))?;
+        Some(([own.as_slice(), rest].concat(), [target.as_slice(), rest].concat()))
+    };
+    let above = || tree_of(path).is_none().then(|| (path.to_vec(), path.to_vec()));
+    files.disks.iter().find_map(of_disk).or_else(above)
+}
+
 /// Returns whether a set has all files of a space, and not only declared volumes among them.
 fn is_whole(files: &Aside) -> bool {
     let is_attached = |disk: &Disk| matches!(disk.tree(), Tree::Attached(_));
@@ -153,7 +213,7 @@ pub fn name_of(disk: &Disk) -> &str {
 }
 
 /// Returns where the disks go. Without a `choice`, those that no volume would get stay in their set.
-fn choose(
+pub(super) fn choose(
     app: &App,
     space: &Space,
     files: &Aside,

@@ -59,7 +59,7 @@ pub async fn put_back(
     deletes: bool,
 ) -> Result<Done, Problem> {
     let found = find_readable(app, caller, key, backup, typed).await?;
-    let Readable { space, snapshot, paths, path, .. } = &found;
+    let Readable { space, snapshot, paths, path, place, .. } = &found;
     let refuse = |code, why: &str| {
         Problem::new(code, format!("cannot restore `{}`: {why}", String::from_utf8_lossy(typed)))
     };
@@ -81,7 +81,7 @@ pub async fn put_back(
             .get(space.id())
             .map_or(Ok(()), |now| before_share::check_restore(&now, snapshot))
     };
-    let (top, below) = paths.in_space(path).ok_or_else(|| {
+    let (top, below) = paths.in_space(place).ok_or_else(|| {
         let why =
             "the space does not use this volume itself; restore all of it with --service, or download a file with `knot backup get`";
         refuse(Code::InvalidValue, why)
@@ -97,7 +97,7 @@ pub async fn put_back(
     }
     let work = async {
         let (today, request) = checkpoint::write(app, caller, space).await?;
-        if gaps::has_gap_in(&today, path) {
+        if gaps::has_gap_in(&today, place) {
             let why = "no backup can read all of today's files there; name a part of it";
             return Err(refuse(Code::InvalidValue, why));
         }
@@ -106,12 +106,12 @@ pub async fn put_back(
             return Err(refuse(Code::Forbidden, why));
         }
         let (newer, _slot) = open(app, caller, &today.reference).await?;
-        let exists = newer.entry(path).await.is_ok();
+        let exists = newer.entry(place).await.is_ok();
         missing.filter(|_| !exists).map_or(Ok(()), Err)?;
         let reader = app.backups.open_after(&newer, &snapshot.reference).await;
         let reader = reader.map_err(|error| problem(app, &snapshot.reference, &error))?;
         check_guests()?;
-        let replaced = Today { reader: newer, path: path.clone(), deletes };
+        let replaced = Today { reader: newer, path: place.clone(), deletes };
         let archive = reader.pack(path.clone(), below, Some(replaced));
         let archive = archive.map_err(|error| found.problem(app, &error).detail).boxed();
         let mut output = Vec::new();
@@ -128,7 +128,7 @@ pub async fn put_back(
             );
             return Err(refuse(Code::UpstreamFailed, &why));
         }
-        let delete = lists_all(&today, path);
+        let delete = lists_all(&today, place);
         let undo = (exists || delete).then_some(UndoRestore { backup: today.reference.id, delete });
         Ok(Done { request, undo, kept })
     };
@@ -150,7 +150,7 @@ fn lists_all(snapshot: &Snapshot, path: &[u8]) -> bool {
 
 /// Returns today's content of a file that a backup has, or why it cannot be read. A deleted file is empty.
 pub async fn read_today(app: &App, found: &Readable) -> Result<Vec<u8>, String> {
-    let path = found.paths.shown(&found.path).ok_or("only a service has this file")?;
+    let path = found.paths.shown(&found.place).ok_or("only a service has this file")?;
     let (input, mut output) = (stream::empty().boxed(), Vec::new());
     run(app, &found.space, [SHOW_FILE, &path], READ_LIMIT, input, &mut output).await?;
     Ok(output)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knot_backups::volumes::gaps;
 use knot_core::{
+    id::ServerId,
     model::{DesiredState, SnapshotRef, Space, SystemVolume, Tree, Volume},
     replica::{Committed, Doc},
 };
@@ -48,7 +49,11 @@ pub(super) async fn restore(
 
 /// Refuses a space whose home would ignore a [`request`].
 pub(super) fn check_release(app: &App, space: &Space) -> Result<(), Problem> {
-    let home = space.placement.server;
+    check_server(app, space.placement.server)
+}
+
+/// Refuses a server that cannot restore single volumes.
+pub(super) fn check_server(app: &App, home: ServerId) -> Result<(), Problem> {
     let status = app.replica.record::<ServerStatus>(home.document(), home);
     if status.is_some_and(|status| status.predates(FIRST_RELEASE)) {
         let detail = format!(
@@ -110,7 +115,8 @@ pub fn replaceable(app: &App, space: &Doc<Space>) -> Vec<Doc<Volume>> {
     all
 }
 
-fn choose(
+/// Returns the names of the chosen volumes, if a backup has all their files.
+pub(super) fn choose(
     app: &App,
     space: &Doc<Space>,
     snapshot: &Snapshot,

@@ -18,7 +18,7 @@ use knot_server_http::http::{
     list::ListQuery,
 };
 use knot_server_rules::spaces::{
-    backups::{self, aside, put_back::put_back, volumes::Choice},
+    backups::{self, aside, new_space::Part, put_back::put_back, volumes::Choice},
     to_change,
 };
 use knot_server_state::{
@@ -47,6 +47,8 @@ handlers! {
     ///
     /// Volumes that were set aside on the space's home return without that backup, and the replaced ones are set aside in
     /// turn. With all files of one of its `other_copies`, a space that was created twice continues on their server.
+    ///
+    /// Fails with `backup_pending` if it needs the backup of files that were set aside, until that is written.
     RESTORE_BACKUP => restore {
         request_body = RestoreBackup,
         responses(
@@ -98,30 +100,35 @@ async fn restore(
         let detail = "invalid request: `delete` needs a `path`, and no `name`";
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
-    let in_place = |choice| aside::restore(&app, &caller, (&key, &backup), choice);
-    let committed = match (name, path, service, volumes.is_empty()) {
-        (Some(name), None, None, true) => {
-            let request = idempotency_key(&headers)?;
-            let created = backups::restore_as(&app, &caller, &key, &backup, name, request).await?;
-            return respond_created(&app, &caller, created);
-        }
-        (None, Some(path), None, true) => {
-            let done = put_back(&app, &caller, (&key, &backup), &unescape(&path), delete).await?;
-            let mut response = respond(&app, &caller, StatusCode::OK, &done.request)?;
-            let (_, Json(space)) = response.body_mut();
-            (space.undo, space.effects) = (done.undo, Vec::from_iter(done.kept));
-            return Ok(response);
-        }
-        (None, None, Some(service), true) => in_place(Some(Choice::Service(service))).await?,
-        (None, None, None, false) => in_place(Some(Choice::Volumes(volumes))).await?,
-        (None, None, None, true) => in_place(None).await?,
+    let part = match (path, service, volumes.is_empty()) {
+        (Some(path), None, true) => Part::Path(unescape(&path)),
+        (None, Some(service), true) => Part::Volumes(Some(Choice::Service(service))),
+        (None, None, false) => Part::Volumes(Some(Choice::Volumes(volumes))),
+        (None, None, true) => Part::Volumes(None),
         _ => {
-            let detail =
-                "invalid request: expected only one of `name`, `path`, `volumes` and `service`";
+            let detail = "invalid request: expected only one of `path`, `volumes` and `service`";
             return Err(Problem::new(Code::MalformedRequest, detail));
         }
     };
-    respond(&app, &caller, StatusCode::OK, &committed)
+    let from = (key.as_str(), backup.as_str());
+    match (name, part) {
+        (Some(name), part) => {
+            let request = idempotency_key(&headers)?;
+            let created = backups::restore_as(&app, &caller, from, name, part, request).await?;
+            respond_created(&app, &caller, created)
+        }
+        (None, Part::Path(path)) => {
+            let done = put_back(&app, &caller, from, &path, delete).await?;
+            let mut response = respond(&app, &caller, StatusCode::OK, &done.request)?;
+            let (_, Json(space)) = response.body_mut();
+            (space.undo, space.effects) = (done.undo, Vec::from_iter(done.kept));
+            Ok(response)
+        }
+        (None, Part::Volumes(choice)) => {
+            let committed = aside::restore(&app, &caller, from, choice).await?;
+            respond(&app, &caller, StatusCode::OK, &committed)
+        }
+    }
 }
 
 async fn delete(

@@ -45,7 +45,7 @@ pub async fn directory(
     let all = reader.list(&found.path).await.map_err(|error| found.problem(app, &error))?;
     let next = Some(offset.saturating_add(PAGE_SIZE)).filter(|next| *next < all.len());
     let entries = all.iter().skip(offset).take(PAGE_SIZE).map(show).collect();
-    Ok(BackupDirectory { backup: found.snapshot.reference.id.clone(), entries, next })
+    Ok(BackupDirectory { backup: found.id.clone(), entries, next })
 }
 
 /// Returns the versions of a path in the backups that the caller can open: in `all`, or else up to the found one.

@@ -8,6 +8,7 @@ use knot_core::{
     model::{Placement, Space, Tree, Volume},
     replica::{Doc, EditError},
 };
+use knot_facts::first_trees;
 
 use crate::context::Context;
 
@@ -28,6 +29,9 @@ pub(super) async fn own_tree(
     let Some(origin) = origin(space).map(|id| lineage::last_id(replica, id)) else {
         return Ok(tree.clone());
     };
+    if let Some(chosen) = first_trees::of(space).remove(tree).filter(|chosen| chosen != tree) {
+        return Ok(chosen);
+    }
     let id = tree.volume(origin);
     let source = replica.get(id).or_else(|| replica.deleted(id));
     let name = match tree {

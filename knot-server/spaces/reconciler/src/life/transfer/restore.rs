@@ -12,7 +12,7 @@ use knot_core::{
     with_causes,
 };
 use knot_engine::Platform;
-use knot_facts::{backups::incomplete, failure::Failure, setbacks};
+use knot_facts::{backups::incomplete, failure::Failure, first_trees, setbacks};
 use knot_records::{Snapshot, Stage};
 use tokio::sync::mpsc;
 
@@ -63,8 +63,12 @@ async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Re
     let Transfer { context, space, placement, .. } = *transfer;
     let reader = open(context, space, snapshot).await?;
     let mut trees = reader.trees();
-    let is_new = context.replica.get(space).is_some_and(|one| attached::origin(&one).is_some());
-    trees.retain(|tree| is_new || belongs_to(context, space, tree));
+    let new = context.replica.get(space).filter(|one| attached::origin(one).is_some());
+    let chosen = new.map(|one| first_trees::of(&one));
+    trees.retain(|tree| match &chosen {
+        Some(chosen) => chosen.is_empty() || chosen.contains_key(tree),
+        None => belongs_to(context, space, tree),
+    });
     let platform = Storage::of(context, space).await?.driver.platform();
     if trees.contains(&Tree::Home) && platform != Platform::Local {
         return Err(Failure(format!(
