@@ -1,5 +1,6 @@
 //! `knot backup`: backs up the files of spaces, and gets them back.
 
+mod remove;
 mod restore;
 
 use std::{
@@ -70,14 +71,9 @@ pub(crate) enum Command {
     },
     /// Bring back all files of a space, a volume, or one file or directory; each restore can be undone
     Restore(restore::Restore),
-    /// Delete files that a space has set aside, or end the notice about newer work
+    /// Permanently delete files that a space has set aside, or end the notice about newer work
     #[command(visible_alias = "delete")]
-    Rm {
-        /// Name or id of the space
-        space: String,
-        /// Id from `knot backup ls`; for a deleted space, the engine id of an archived volume
-        id: String,
-    },
+    Rm(remove::Remove),
 }
 
 /// Selects a backup.
@@ -171,12 +167,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             get(context, &client, &from.resolve(context, &client).await?, &path, to).await
         }
         Command::Restore(options) => restore::run(context, &client, options).await,
-        Command::Rm { space, id } => {
-            client.delete(&routes::DELETE_BACKUP.at([&space, &id])).await?;
-            context.output.show(&json!({ "id": id, "state": "deleting" }), |_| {
-                format!("{} is given up; its backup, if any, expires by itself\n", clean(&id))
-            })
-        }
+        Command::Rm(options) => remove::run(context, &client, options).await,
     }
 }
 

@@ -16,6 +16,9 @@ pub struct SpaceBackups {
     pub progress: Option<String>,
     /// Why the last attempt failed; null if it did not.
     pub failure: Option<String>,
+    /// The `engine_id` of each volume or home directory that was removed from this list, until its server has deleted it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleting: Vec<String>,
 }
 
 /// One backup of the home directory and the volumes of a space, or one set of files that it has set aside.

@@ -78,4 +78,8 @@ fn a_file_a_directory_and_a_volume_come_back_and_each_restore_can_be_undone() {
     assert!(
         site.refused(&format!("backup restore dev src/a --backup {set}")).contains("in none of")
     );
+
+    assert!(site.knot(&format!("backup rm dev {set} --dry-run")).contains("deletes data-old-2"));
+    site.knot("space stop dev");
+    assert!(site.knot(&format!("backup rm dev {set} --yes")).starts_with("Deleted the files"));
 }

@@ -81,6 +81,7 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
     }
     SpaceBackups {
         backups: rows,
+        deleting: backups::aside::being_removed(app, caller, space),
         disabled,
         requested,
         progress: setbacks::of(replica, space.id()).filter(|_| is_awaited).or(progress),

@@ -82,6 +82,8 @@ async fn the_owner_lists_restores_and_removes_sets() {
     let discarded = BTreeSet::from([ARCHIVES[1].to_string()]);
     assert_eq!(server.replica.get(data).unwrap().discard, discarded);
     assert!(requests(&server, space).is_empty());
+    let after = anna.get(&format!("/spaces/{space}/backups")).await.ok();
+    assert_eq!(after["deleting"], json!([ARCHIVES[1]]));
     assert_eq!(list(&anna, space).await.len(), 2);
     anna.delete(&path).await.problem("not_found");
 

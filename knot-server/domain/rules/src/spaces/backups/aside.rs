@@ -10,11 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knot_backups::volumes::{catalogue, gaps, newer_work::pending};
 use knot_core::{
-    model::{DesiredState, Space, Tree, Volume},
+    id::ServerId,
+    model::{DesiredState, Server, Space, Tree, Volume},
     names::Purpose,
     replica::{Batch, CausalityToken, Committed, Doc},
 };
-use knot_facts::aside::{Aside, Disk, of, removal_of_home};
+use knot_facts::{
+    aside::{Aside, Disk, of, removal_of_home},
+    indexes::volumes_of,
+};
 use knot_records::{AsideReason, BackupReason, Snapshot};
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
@@ -22,6 +26,7 @@ use knot_server_state::{
         App, Reachability,
         cluster::{server_id, server_name},
     },
+    names,
     problem::{Code, Problem},
 };
 
@@ -35,7 +40,7 @@ use crate::spaces::{
     before_share, duplicate, former_owners, newer_work,
     start::{check_can_restart, check_with_home},
     to_change, twins,
-    volumes::discard_retained,
+    volumes::{discard_retained, records},
 };
 
 /// Disks, by the names of the volumes that get their files.
@@ -307,6 +312,26 @@ async fn take_back(
     volumes::request(app, caller, space, wanted).await
 }
 
+/// Returns the engine's names of the disks that users have removed, and that a server still has.
+pub fn being_removed(app: &App, caller: &Caller, space: &Doc<Space>) -> Vec<String> {
+    let (servers, mut names) = (app.replica.list::<Server>(), Vec::new());
+    if before_share::check_old_files(caller, space).is_err() {
+        return names;
+    }
+    for volume in volumes_of(&app.replica, space.id()) {
+        for (_, status) in records(app, &servers, volume.id()) {
+            let held = status.archived.into_iter().chain(status.engine_id);
+            names.extend(held.filter(|name| volume.discard.contains(name)));
+        }
+    }
+    for server in &servers {
+        let prefix = removal_of_home(ServerId(server.id().uuid()), "");
+        let homes = space.settled_copies.iter().filter_map(|one| one.strip_prefix(prefix.as_str()));
+        names.extend(homes.map(str::to_owned));
+    }
+    names
+}
+
 /// Removes a set, or ends the notice about newer work. A deleted space has no list, so there `id` names one archived
 /// volume on its engine.
 pub async fn remove(
@@ -315,6 +340,7 @@ pub async fn remove(
     key: &str,
     id: &str,
 ) -> Result<CausalityToken, Problem> {
+    names::check_certain("space", key)?;
     let space = match to_change(app, caller, key, SpaceAction::Volumes) {
         Err(problem) if problem.code == Code::NotFound => {
             return discard_retained(app, caller, key, id).await?.ok_or(problem);
