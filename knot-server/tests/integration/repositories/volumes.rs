@@ -7,10 +7,11 @@ use super::{
     scene::{COMPOSE, Scene, assert_has},
     services::{take_back, with_compose},
 };
+use crate::recovery::volumes::fixture::set_aside;
 
 #[test]
 #[ignore = "slow"]
-fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
+fn a_renamed_service_gets_its_rows_back_from_the_list_in_the_notice() {
     let Some(scene) = Scene::shared() else { return };
     let image = scene.registry.push_image(
         "rows",
@@ -48,16 +49,15 @@ fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
     assert_has(&shown, &parts);
     assert!(!shown.contains("image-db-spare-"), "an empty volume is announced: {shown}");
     let mut words = shown.split_whitespace();
-    let unused = words.find(|word| word.contains(":/.volumes/image-db-data-")).expect(&shown);
+    let name = words.find(|word| word.starts_with("image-db-data-")).expect(&shown);
     let local = tempfile::tempdir().unwrap();
-    scene.knot(&format!("cp --unused {unused}/rows {}", local.path().display()));
+    scene.knot(&format!("cp --unused {space}:/.volumes/{name}/rows {}", local.path().display()));
     assert_eq!(std::fs::read_to_string(local.path().join("rows")).unwrap(), "db\n");
-    let cause = scene.space(&space)["cause"].as_str().unwrap().to_owned();
-    let command = cause.split('`').find(|part| part.starts_with("knot backup restore"));
-    let command = command.expect(&cause).trim_start_matches("knot ");
-    scene.knot(command);
+    let all = set_aside(&scene.site.cluster.get(0, &format!("/spaces/{space}/backups")).ok());
+    let found = all.iter().find(|one| one["name"] == name).unwrap();
+    let (id, target) = (found["set"]["id"].as_str().unwrap(), found["target"].as_str().unwrap());
+    scene.knot(&format!("backup restore {space} --backup {id} --volume {name}"));
     assert_eq!(rows("postgres"), "db\npostgres\n");
-    let (_, name) = unused.split_once(":/.volumes/").unwrap();
     let listed = scene.knot("volume ls");
     let is_its_row = |row: &str| row.split_whitespace().take(2).eq([name, space.as_str()]);
     assert!(!listed.lines().any(is_its_row), "{listed}");
@@ -65,7 +65,6 @@ fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
     assert!(!shown.contains("no service uses it"), "{shown}");
 
     // The replaced files are set aside in turn.
-    let (_, target) = command.split_once('=').unwrap();
     take_back(&scene, &space, target, target);
     assert_eq!(rows("postgres"), "postgres\npostgres\n");
 }

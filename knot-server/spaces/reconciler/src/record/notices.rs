@@ -146,34 +146,9 @@ pub(crate) fn volumes_not_restored(names: &[String], why: &str) -> SpaceNotice {
 }
 
 pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
-    let message = format!(
-        "the volume {name} has files, but no service uses it: run \
-         `knot volume attach {space}:{name} {space} PATH`, `knot cp --unused -r {space}:/.volumes/{name} .` \
-         or `knot volume delete {space}:{name}`"
-    );
+    let message =
+        format!("the volume {name} is kept, but no service uses it: see `knot backup ls {space}`");
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
-}
-
-/// Like [`volume_hidden`], if the files may belong in the volume `successor`. `set` is the id for their restore.
-pub(crate) fn volume_replaced(space: &str, set: &str, name: &str, successor: &str) -> SpaceNotice {
-    let message = format!(
-        "the volume {name} is kept, but no service uses it: to use it instead, run \
-         `knot backup restore {space} --backup {set} --volume {name}={successor}` (restarts the space), or else run \
-         `knot cp --unused -r {space}:/.volumes/{name} .` or `knot volume delete {space}:{name}`"
-    );
-    new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
-}
-
-/// Like [`volume_replaced`], if only the owner can tell whether the files belong in one of `choices`.
-pub(crate) fn volume_displaced(
-    space: &str,
-    set: &str,
-    name: &str,
-    choices: &[&str],
-) -> SpaceNotice {
-    let mut notice = volume_replaced(space, set, name, "VOLUME");
-    notice.message += &format!(", where VOLUME is {}", choices.join(" or "));
-    notice
 }
 
 pub(crate) fn volume_new(name: &str, service: &str, path: &str) -> SpaceNotice {

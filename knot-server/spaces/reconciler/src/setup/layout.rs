@@ -158,8 +158,7 @@ impl Setup<'_> {
         volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
         let mut created = new.clone();
         created.retain(|name| !caches.contains(name));
-        let unused =
-            self.review_volumes(&template, &services, &created, &caches, &checkout).boxed().await?;
+        let unused = self.review_volumes(&template, &services, &created, &checkout).boxed().await?;
         self.mount_old_files(&mut spec, unused).await?;
         for name in &caches {
             volumes::mark_as_cache(self.context, self.space.id(), name).await?;

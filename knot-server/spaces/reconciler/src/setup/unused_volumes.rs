@@ -1,6 +1,6 @@
 //! Tells users which volumes a start leaves unused, and which new ones can look like lost files.
 
-use std::{collections::BTreeSet, path::Path};
+use std::path::Path;
 
 use knot_core::{
     generation::Generation,
@@ -17,9 +17,6 @@ use crate::{
     files::volumes::{self, OTHER_VOLUMES},
     record::{self, Event, notices},
 };
-
-/// Maximum number of volumes that a notice offers as the place for the files of an unused one.
-const MAX_CHOICES: usize = 8;
 
 /// A volume at its mount point in a service.
 #[derive(Clone, Copy)]
@@ -38,7 +35,6 @@ impl Setup<'_> {
         template: &Template,
         services: &[Wanted],
         new: &[String],
-        caches: &BTreeSet<String>,
         checkout: &str,
     ) -> Result<Vec<Mount>, Failure> {
         let (context, space) = (self.context, self.space);
@@ -54,8 +50,6 @@ impl Setup<'_> {
                 false => unused.push(volume),
             }
         }
-        let choices = uses.iter().map(|one| one.volume).filter(|name| !caches.contains(*name));
-        let choices = Vec::from_iter(choices.take(MAX_CHOICES));
         let is_new = |name: &str| new.iter().any(|one| one == name);
         uses.retain(|one| is_new(one.volume));
         let (mut all, mut mounts) = (Vec::new(), Vec::new());
@@ -82,13 +76,7 @@ impl Setup<'_> {
             if let Some(heir) = heir {
                 volumes::note_successor(context, volume.id(), heir).await?;
             }
-            let set = volumes::aside::set_of(context, space, name);
-            all.push(match heir.unwrap_or(&volume.successor) {
-                heir if template.volumes.contains_key(heir) => {
-                    notices::volume_replaced(&space.name, &set, name, heir)
-                }
-                _ => without_successor(&space.name, &set, name, &choices),
-            });
+            all.push(notices::volume_hidden(&space.name, name));
             if volume.platform == template.platform {
                 let path = format!("{OTHER_VOLUMES}/{name}");
                 mounts.push(Mount { volume: self.volume_named(name), path });
@@ -151,15 +139,6 @@ fn uses(services: &[Wanted]) -> Vec<Use<'_>> {
     all
 }
 
-/// Returns the notice for an unused volume without a known successor. `choices` are the volumes of services.
-fn without_successor(space: &str, set: &str, name: &str, choices: &[&str]) -> SpaceNotice {
-    match choices {
-        [] => notices::volume_hidden(space, name),
-        [only] => notices::volume_replaced(space, set, name, only),
-        some => notices::volume_displaced(space, set, name, some),
-    }
-}
-
 /// Returns the notice for a new volume, if its mount point is inside the checkout.
 fn covering(name: &str, path: &str, checkout: &str) -> Option<SpaceNotice> {
     let rest = Path::new(path).strip_prefix(checkout).ok()?.to_str()?;
@@ -174,7 +153,7 @@ fn needs_successor(volume: &Volume, template: &Template) -> bool {
 }
 
 /// Returns the new volume to suggest for the files that a service had at a path: the only one with that path, or else
-/// of that service. Earlier releases have recorded neither.
+/// of that service.
 fn successor<'a>(service: &str, path: &str, new: &[Use<'a>]) -> Option<&'a str> {
     let only = |fits: &dyn Fn(&Use<'a>) -> bool| {
         let mut found = new.iter().filter(|one| fits(one));
@@ -182,7 +161,7 @@ fn successor<'a>(service: &str, path: &str, new: &[Use<'a>]) -> Option<&'a str> 
     };
     only(&|one| one.service == service && one.path == path)
         .or_else(|| only(&|one| one.path == path))
-        .or_else(|| only(&|one| one.service == service || service.is_empty()))
+        .or_else(|| only(&|one| one.service == service))
 }
 
 #[cfg(test)]
@@ -198,7 +177,7 @@ mod tests {
         assert_eq!(successor("queue", "/data", &new), Some("c"));
         assert_eq!(successor("cache", "/data", &new), None);
         assert_eq!(successor("mail", "/spool", &new[..1]), None);
-        assert_eq!(successor("", "", &new[..1]), Some("a"));
+        assert_eq!(successor("", "", &new[..1]), None);
     }
 
     #[test]
@@ -210,14 +189,6 @@ mod tests {
             assert_eq!(needs_successor(&volume, &template), expected, "{name}");
         }
         assert!(needs_successor(&Volume::default(), &template));
-    }
-
-    #[test]
-    fn a_notice_offers_only_places_that_exist() {
-        let text = |choices: &[&str]| without_successor("shop", "12", "old", choices).message;
-        assert!(!text(&[]).contains("--volume"));
-        assert!(text(&["db"]).contains("--volume old=db`") && !text(&["db"]).contains("VOLUME"));
-        assert!(text(&["db", "mail"]).ends_with("where VOLUME is db or mail"));
     }
 
     #[test]

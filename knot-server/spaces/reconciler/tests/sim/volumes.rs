@@ -61,7 +61,8 @@ fn a_dropped_volume_is_hidden_until_it_is_attached_or_deleted() {
         world.declare(&[("other", "/data")]).await;
         world.restart_space().await;
         let notice = world.notice();
-        assert!(notice.contains("knot volume attach dev:data dev PATH"), "{notice}");
+        let expected = "the volume data is kept, but no service uses it: see `knot backup ls dev`";
+        assert!(notice.contains(expected), "{notice}");
         world.attach("data", "/old").await;
         world.restart_space().await;
         let old = world.mounts().unwrap().remove("/old").unwrap();
@@ -153,7 +154,7 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
             assert!(is_exchanged(world, unused) && !is_exchanged(world, "other"));
             assert!(world.volume_status("other", 0).archived.is_empty());
         }
-        assert!(world.notice().contains("--volume other-old-2=other"), "{}", world.notice());
+        assert!(world.notice().contains("other-old-2 is kept"), "{}", world.notice());
         world.discard("other-old-2").await;
         world.until("the removal", |world| (world.volumes(0).len() == 1).then_some(())).await;
         world.assert_files(&[("work", "draft")]);
@@ -196,7 +197,7 @@ fn a_restart_empties_a_volume_once_wherever_its_home_is_killed() {
             };
             world.until("the restart", |world| runs_again(world).then_some(())).await;
             world.assert_files(&[]);
-            assert!(world.notice().contains("--volume data-old-1=data"), "{}", world.notice());
+            assert!(world.notice().contains("data-old-1 is kept"), "{}", world.notice());
 
             world.write("work", "draft");
             world.restart_space().await;
@@ -354,7 +355,7 @@ fn a_volume_keeps_its_files_if_the_start_no_longer_uses_its_target() {
         world.restart_space().await;
         assert!(world.volume_status("other-old-1", 0).engine_id.is_some());
         let notice = world.notice();
-        assert!(notice.contains("dev:other-old-1 ") && !notice.contains("=other"), "{notice}");
+        assert!(notice.contains("other-old-1 is kept"), "{notice}");
     });
 }
 
@@ -365,7 +366,7 @@ fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
         world.stop().await;
         world.space = world.copy("copy").await;
         world.start().await;
-        assert!(world.notice().contains("--volume other-old-1=other"), "{}", world.notice());
+        assert_eq!(world.volume("other-old-1").successor, "other");
     });
 }
 
@@ -373,10 +374,7 @@ fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
 fn the_notice_about_an_unused_volume_ends_with_its_deletion() {
     play(6, async |world| {
         replace_files(world).await;
-        let id = world.sets().remove(0).set.id;
-        let advice =
-            format!("`knot backup restore dev --backup {id:.12} --volume other-old-1=other`");
-        assert!(world.notice().contains(&advice), "{}", world.notice());
+        assert!(world.notice().contains("other-old-1 is kept"), "{}", world.notice());
         world.discard("other-old-1").await;
         let has_ended = |world: &World| !world.notice().contains("other-old-1");
         world.until("the end of the notice", |world| has_ended(world).then_some(())).await;
@@ -387,8 +385,6 @@ fn the_notice_about_an_unused_volume_ends_with_its_deletion() {
 fn the_owner_reads_an_unused_volume_while_the_space_runs_and_changes_nothing() {
     play(7, async |world| {
         replace_files(world).await;
-        let advice = "`knot cp --unused -r dev:/.volumes/other-old-1 .`";
-        assert!(world.notice().contains(advice), "{}", world.notice());
         for _ in 0..2 {
             let mut session = world.open_unused().await;
             assert!(session.has_path("/.volumes/other-old-1/work").await);

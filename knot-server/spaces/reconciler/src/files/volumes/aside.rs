@@ -68,7 +68,7 @@ pub(crate) async fn empty(
         });
         context.replica.commit(batch).await?;
         release(context, target.id()).await?;
-        announce(context, space, old, name).await?;
+        announce(context, space, old).await?;
     }
     Ok(())
 }
@@ -100,8 +100,8 @@ pub(crate) async fn replace(
     for VolumeSpec { id: engine, name, .. } in filled {
         hold(context, Volume::id_of(space.id(), name), *engine).await?;
     }
-    for (name, old) in &names {
-        announce(context, space, old, name).await?;
+    for old in names.values() {
+        announce(context, space, old).await?;
     }
     Ok(())
 }
@@ -166,23 +166,9 @@ fn trees(names: &OldNames) -> BTreeSet<String> {
     names.values().map(|old| Tree::Volume(old.clone()).to_string()).collect()
 }
 
-/// Tells the users that the volume `old` has the former files of the volume `name`.
-async fn announce(
-    context: &Context,
-    space: &Doc<Space>,
-    old: &str,
-    name: &str,
-) -> Result<(), EditError> {
-    let notice = notices::volume_replaced(&space.name, &set_of(context, space, old), old, name);
-    record::warn(context, space.id(), notice).await
-}
-
-/// Returns the id of the set that has an unused volume, for a message.
-pub(crate) fn set_of(context: &Context, space: &Doc<Space>, name: &str) -> String {
-    let key = Tree::Volume(name.to_owned()).to_string();
-    let mut sets = aside::of(&context.replica, space).into_iter();
-    let found = sets.find(|one| one.disks.iter().any(|disk| disk.key() == key));
-    found.map_or_else(|| "ID".to_owned(), |one| format!("{:.12}", one.set.id))
+/// Tells the users that the volume `old` has former files.
+async fn announce(context: &Context, space: &Doc<Space>, old: &str) -> Result<(), EditError> {
+    record::warn(context, space.id(), notices::volume_hidden(&space.name, old)).await
 }
 
 /// Returns the part of these names that [`empty`] has carried out.
