@@ -75,7 +75,7 @@ pub struct Secret {
     pub void: bool,
     /// Fields with concurrent values.
     pub conflicts: Vec<Conflict>,
-    /// What a new deploy key does to existing spaces, in sentences. Only the response to its creation has them.
+    /// The effects of a new deploy key on existing spaces, in sentences. Only the response to its creation has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<String>,
 }

@@ -56,7 +56,7 @@ pub struct SpaceBackup {
     /// Whether it has work that a recovery or an undelete has missed, and that the owner has not fetched or dismissed.
     #[serde(default)]
     pub newer_work: bool,
-    /// Present if these are no backup, but files that lie on an engine of the server `keeper`.
+    /// The files that were set aside on the server `keeper`; null for a backup.
     #[serde(default)]
     pub set_aside: Option<SetAside>,
 }

@@ -317,7 +317,7 @@ pub struct Variable {
     pub value: Option<String>,
     /// Fields with concurrent values.
     pub conflicts: Vec<Conflict>,
-    /// What the change does to existing spaces, in sentences. Only the response to a new value has them.
+    /// The effects of the change on existing spaces, in sentences. Only the response to a new value has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<String>,
 }

@@ -28,7 +28,7 @@ fn assert_no_notice(site: &Keepers) {
     assert_eq!(awaited_work(site), "");
 }
 
-/// Checks that there is no newer work to fetch, and returns why some may still appear.
+/// Checks that the space lists no newer work, and returns why some may still appear.
 fn awaited_work(site: &Keepers) -> String {
     let space = site.space();
     assert_eq!(space["other_copies"], Value::Null);

@@ -64,7 +64,7 @@ fn ids(snapshots: &[Snapshot]) -> Vec<i64> {
     snapshots.iter().map(|one| one.reference.id.parse().unwrap()).collect()
 }
 
-/// What a writer knows in addition to its own snapshots.
+/// The facts that a writer knows in addition to its own snapshots.
 #[derive(Clone, Debug, Default)]
 struct Situation {
     /// The newer snapshots of other servers, newest first.
