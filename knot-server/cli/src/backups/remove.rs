@@ -38,7 +38,9 @@ pub(super) async fn run(
         Err(failure) if failure.has_code("not_found") => None,
         response => Some(response?.value.backups),
     };
-    let row = rows.iter().flatten().find(|one| one.id.starts_with(&id));
+    let mut removable =
+        rows.iter().flatten().filter(|one| one.set_aside.is_some() || one.newer_work);
+    let row = removable.find(|one| one.id.starts_with(&id));
     let set = row.and_then(|row| row.set_aside.as_ref());
     let result = |state: &str| json!({ "id": id, "state": state });
     let consequence = match (&rows, row) {

@@ -25,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Restore {
     #[command(flatten)]
     from: Backup,
-    /// File or directory to put back, such as src/main.rs; files that the backup lacks stay [default: replace all files]
+    /// File or directory to put back, such as src/main.rs; without --delete, files that the backup lacks stay [default: replace all files]
     #[arg(group = "part")]
     path: Option<String>,
     /// Also delete the files at PATH that the backup lacks
