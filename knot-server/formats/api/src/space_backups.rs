@@ -16,6 +16,9 @@ pub struct SpaceBackups {
     pub progress: Option<String>,
     /// Why the last attempt failed; null if it did not.
     pub failure: Option<String>,
+    /// The `engine_id` of each volume or home directory that was removed from this list, until its server has deleted it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleting: Vec<String>,
 }
 
 /// One backup of the home directory and the volumes of a space, or one set of files that it has set aside.
@@ -53,7 +56,7 @@ pub struct SpaceBackup {
     /// Whether it has work that a recovery or an undelete has missed, and that the owner has not fetched or dismissed.
     #[serde(default)]
     pub newer_work: bool,
-    /// Present if these are no backup, but files that lie on an engine of the server `keeper`.
+    /// The files that were set aside on the server `keeper`; null for a backup.
     #[serde(default)]
     pub set_aside: Option<SetAside>,
 }
@@ -71,6 +74,11 @@ pub struct SetAside {
 }
 
 impl SetAside {
+    /// Returns whether these are unused volumes.
+    pub fn is_unused(&self) -> bool {
+        self.volumes.iter().any(|one| one.unused)
+    }
+
     /// Returns the names of the volumes, for a table.
     pub fn names(&self) -> String {
         Vec::from_iter(self.volumes.iter().map(|one| one.name.as_str())).join(", ")
@@ -165,20 +173,33 @@ pub struct BackupEntry {
     pub modified: Option<String>,
 }
 
-/// The files of a backup to restore, and the space that gets them. It has at most one of its fields.
+/// The files of a backup to restore, and the space that gets them. It has at most one of `path`, `volumes` and `service`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreBackup {
-    /// The name of a new space, which is started. By default, the backup's own space gets the files.
+    /// The name of a new space, which is started. By default, the backup's own space gets the files. With `path`, the new
+    /// space gets the whole volume that has it. A repository's space always gets the checkout too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// One file or directory to put back into the running space. Files that the backup lacks stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
+    /// Whether to delete those files instead. It needs a `path` in a volume, and no `name`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub delete: bool,
     /// The names of the only volumes to replace. For files that were set aside, `OLD=NEW` gives them to another volume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
     /// The only service whose volumes are replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
+}
+
+/// The restore that undoes the restore of a path. It has the same `path`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UndoRestore {
+    /// The id of the backup with the replaced files.
+    pub backup: String,
+    /// The value of `delete`. It is false outside volumes, where files that the restore has added stay.
+    pub delete: bool,
 }

@@ -12,8 +12,9 @@ use knot_core::{
     id::Id,
     model::{ObservedState, Ownership, Role, Space, Tree},
 };
-use knot_facts::migrations::owners;
+use knot_facts::{first_trees, migrations::owners};
 use knot_records::{BackupFailure, Snapshot, SpaceBackups, SpaceStatus};
+use knot_server_rules::spaces::backups::paths::Paths;
 use reqwest::Method;
 use serde_json::json;
 use tempfile::TempDir;
@@ -125,8 +126,26 @@ async fn only_users_who_may_enter_a_space_read_its_backups() {
     let restore = format!("{list}/latest/restore");
     bert.post(&restore, json!({})).await.problem("forbidden");
     bert.post(&restore, json!({"name": "copy"})).await.ok();
+    let part = bert.post(&restore, json!({"name": "part", "path": "home/page.html"})).await.ok();
+    let part = server.space(part["id"].as_str().unwrap());
+    assert_eq!(Vec::from_iter(first_trees::of(&part)), [(Tree::Home, Tree::Home)]);
+    bert.post(&restore, json!({"name": "none", "path": "home/none"})).await.problem("not_found");
     root.apply(&format!("{TEMPLATE}features: {{exec: false}}\n")).await.ok();
     anna.get(&file(&space)).await.problem("forbidden");
+}
+
+#[tokio::test]
+async fn the_home_directory_is_the_recorded_one_whatever_the_names_of_volumes() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.apply(&TEMPLATE.replace("/data}", "/data, home: /srv}")).await.ok();
+    let id: Id<Space> = root.create_space("dev", "box").await.parse().unwrap();
+    let space = server.replica.get(id).unwrap();
+    let in_backup = || Paths::of(&server.replica, &space).in_backup(b"~/notes").ok();
+    assert_eq!(in_backup(), None);
+    let status = SpaceStatus { user_home: Some("/data/anna".to_owned()), ..SpaceStatus::default() };
+    server.replica.publish_record(space.id(), &status).await.unwrap();
+    assert_eq!(in_backup(), Some(b"volumes/data/anna/notes".to_vec()));
 }
 
 #[tokio::test]

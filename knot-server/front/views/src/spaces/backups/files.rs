@@ -1,7 +1,5 @@
 //! The files in a backup of a space.
 
-use std::time::Duration;
-
 use futures_util::TryStreamExt as _;
 use knot_api::{BackupDirectory, BackupEntry, BackupVersion};
 use knot_backups::volumes::{Reader, catalogue};
@@ -17,15 +15,12 @@ use knot_server_rules::spaces::backups::{
 };
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 use serde::Deserialize;
-use tokio::time::timeout;
 use utoipa::IntoParams;
 
 use crate::line_diff::diff;
 
 /// Maximum number of entries in a response.
 const PAGE_SIZE: usize = 1_000;
-/// How long a comparison waits for today's file.
-const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Selects a file or a page of a directory.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -50,23 +45,24 @@ pub async fn directory(
     let all = reader.list(&found.path).await.map_err(|error| found.problem(app, &error))?;
     let next = Some(offset.saturating_add(PAGE_SIZE)).filter(|next| *next < all.len());
     let entries = all.iter().skip(offset).take(PAGE_SIZE).map(show).collect();
-    Ok(BackupDirectory { backup: found.snapshot.reference.id.clone(), entries, next })
+    Ok(BackupDirectory { backup: found.id.clone(), entries, next })
 }
 
 /// Returns the versions of a path in the backups that the caller can open: in `all`, or else up to the found one.
+/// The request must have a slot, and may have `opened` that backup.
 pub async fn versions(
     app: &App,
     caller: &Caller,
     found: &Readable,
     all: bool,
+    opened: Option<Reader>,
 ) -> Result<Vec<BackupVersion>, Problem> {
     let Readable { space, snapshot, path, .. } = found;
     let listed = catalogue::of_space(&app.replica, space.id()).into_iter();
     let listed = listed.skip_while(|one| !all && one.reference != snapshot.reference);
     let usable = Vec::from_iter(listed.filter(|one| refusal(app, caller, space, one).is_none()));
-    let _slot = app.open_backups.wait(caller.user).await?;
     let references = usable.iter().map(|one| one.reference.clone()).collect();
-    let versions = app.backups.versions(references, path).await;
+    let versions = app.backups.versions(references, path, opened).await;
     let versions = versions.map_err(|error| found.problem(app, &error))?.into_iter();
     let version = |(reference, entry): (SnapshotRef, Entry)| {
         let time = usable.iter().find(|one| one.reference == reference)?.time.to_string();
@@ -87,8 +83,7 @@ pub async fn changes(app: &App, found: &Readable, reader: Reader) -> Result<Stri
         text.ok_or("the file is not a text in UTF-8")
     };
     let earlier = text(content.try_collect::<Vec<_>>().await.map_err(failed)?.concat())?;
-    let today = timeout(PATIENCE, read_today(app, found)).await;
-    let today = text(today.map_err(|_| "the space has not answered")??)?;
+    let today = text(read_today(app, found).await?)?;
     let changes = diff(&today, &earlier);
     if changes.is_empty() && today != earlier {
         return Err("only the ends of its lines differ".to_owned());

@@ -76,7 +76,8 @@ async fn versions(
     QueryParams(FileQuery { path, .. }): QueryParams<FileQuery>,
 ) -> Result<WithToken<Json<BackupVersions>>, Problem> {
     let found = find_readable(&app, &caller, &key, &backup, &unescape(&path)).await?;
-    let versions = files::versions(&app, &caller, &found, backup == LATEST).await?;
+    let _slot = app.open_backups.wait(caller.user).await?;
+    let versions = files::versions(&app, &caller, &found, backup == LATEST, None).await?;
     Ok(caller.answer(Json(BackupVersions { versions }), &document_token(&found.space)))
 }
 
@@ -109,7 +110,7 @@ async fn archive(
     let found = find_readable(&app, &caller, &key, &backup, &unescape(&path)).await?;
     let (reader, slot) = open(&app, &caller, &found.snapshot.reference).await?;
     reader.entry(&found.path).await.map_err(|error| found.problem(&app, &error))?;
-    let content = reader.pack(found.path.clone(), name_of(&found).to_vec());
+    let content = reader.pack(found.path.clone(), name_of(&found).to_vec(), None);
     Ok(attachment(app, caller, (&found, slot), &[name_of(&found), b".tar"].concat(), content))
 }
 
