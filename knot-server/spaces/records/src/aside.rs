@@ -1,6 +1,6 @@
 //! The files that a space no longer uses, as the server that has set them aside records them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
     clock::Timestamp,
@@ -47,6 +47,12 @@ pub struct AsideSet {
     pub reason: AsideReason,
     /// The user whose files they are, if that is certain. It stays when the space changes hands.
     pub owner: Option<Id<User>>,
+    /// The id that the space had then.
+    pub space: Id<Space>,
+    /// The [shares](Space::numbered_shares) that gave access to them until the event. A set with all files of a space has
+    /// none, because it can include older sets.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub guests: BTreeMap<Id<User>, u64>,
     /// The time of the event, by the server's clock.
     pub time: Option<Timestamp>,
     /// The last generation that can have used them.

@@ -3,19 +3,52 @@
 //! A snapshot names the owner and the shares that its writer knew before it read the first file. So it began after
 //! them, whatever the clocks say, and even if they were made on a server that had not heard of earlier snapshots.
 
-use std::iter::successors;
+use std::{collections::BTreeMap, iter::successors};
 
 use knot_core::{
     id::Id,
     model::{Source, Space, User},
     replica::{Doc, Replica},
 };
-use knot_records::Snapshot;
+use knot_records::{AsideSet, Snapshot};
 
 use super::lineage;
 
 /// Maximum number of ids of one user that are followed. Each undelete adds one.
 const MAX_IDS: usize = 16;
+
+/// The users who had access to the files of a backup or of a set while their space used these files.
+#[derive(Clone, Copy, Debug)]
+pub struct Readers<'a> {
+    space: Id<Space>,
+    owner: Option<Id<User>>,
+    guests: &'a BTreeMap<Id<User>, u64>,
+}
+
+impl<'a> From<&'a Snapshot> for Readers<'a> {
+    fn from(snapshot: &'a Snapshot) -> Self {
+        Self { space: snapshot.space, owner: snapshot.owner, guests: &snapshot.guests }
+    }
+}
+
+impl<'a> From<&'a AsideSet> for Readers<'a> {
+    fn from(set: &'a AsideSet) -> Self {
+        Self { space: set.space, owner: set.owner, guests: &set.guests }
+    }
+}
+
+impl Readers<'_> {
+    /// Returns the guests of a space who may not have the files. A former owner may have those of that time.
+    pub fn excluded_guests(self, id: Id<Space>, space: &Space) -> Vec<Id<User>> {
+        let may_have = |guest| self.owner == Some(guest) || self.have_share(id, space, guest);
+        space.shared_with().filter(|guest| !may_have(*guest)).collect()
+    }
+
+    fn have_share(self, id: Id<Space>, space: &Space, guest: Id<User>) -> bool {
+        // An undeleted space counts its shares from the beginning.
+        self.space == id && self.guests.get(&guest) == Some(&space.share_number(guest))
+    }
+}
 
 /// Returns whether a user has, or has got by an undelete, the id `now`.
 pub fn is_same_user(user: Id<User>, now: Id<User>) -> bool {
@@ -45,8 +78,7 @@ fn is_chosen(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool
 
 /// Returns whether a snapshot began after the present share of a space with a user.
 pub fn follows_share(space: &Doc<Space>, guest: Id<User>, snapshot: &Snapshot) -> bool {
-    // An undeleted space counts its shares from the beginning.
-    snapshot.space == space.id() && snapshot.guests.get(&guest) == Some(&space.share_number(guest))
+    Readers::from(snapshot).have_share(space.id(), space, guest)
 }
 
 /// Returns whether a space of `user` that was created from a snapshot may get files of an `earlier` one too.

@@ -65,6 +65,8 @@ pub(super) async fn note_set(
         id: Uuid::new_v4().simple().to_string(),
         reason,
         owner: Some(space.owner()),
+        space: space.id(),
+        guests: knot_facts::guests::entitled(&context.replica, space.id(), space),
         time: Some(context.replica.now()),
         last_used: last_use(&record::read(context, space.id())),
         disks,
@@ -148,8 +150,9 @@ fn last_files(
         owner: ownership.or(first).map(|one| one.user),
         time: Some(replica.now()),
         last_used,
+        space: id,
         disks: [name.to_owned()].into(),
-        saved: None,
+        ..AsideSet::default()
     })
 }
 
