@@ -205,7 +205,7 @@ async fn the_offer_says_what_is_known_against_its_copy() {
     scene.anna.post("/spaces/api/shares", json!({"user": "carl"})).await.ok();
     assert_has(
         scene.field(&scene.anna, "continuation").await,
-        "guests get the files that were deleted",
+        "will no longer be shared with carl, because",
     );
 }
 

@@ -66,8 +66,9 @@ impl Scene {
         let writer = app.backups.writer_at(keeper.replica.me()).await.unwrap();
         let draft = writer.write(&OnePage, None).await.unwrap();
         let space = self.id.parse().unwrap();
-        let snapshot =
-            draft.commit(String::new(), Snapshot { space, ..Snapshot::default() }).await.unwrap();
+        let guests = self.space().numbered_shares();
+        let snapshot = Snapshot { space, guests, ..Snapshot::default() };
+        let snapshot = draft.commit(String::new(), snapshot).await.unwrap();
         let subject = SpaceBackups::subject(space);
         let mut record: SpaceBackups = replica.record(subject, replica.me()).unwrap_or_default();
         record.snapshots.push(snapshot.clone());
@@ -118,6 +119,23 @@ async fn continuing_twice_recovers_once_on_the_keeper_of_the_newest_files() {
     scene.root.through(beta).post("/spaces/dev/recover", json!({"term": 1})).await.ok();
     scene.cluster.sync().await;
     scene.assert_placed(2, beta, &newer);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_ends_the_shares_that_are_newer_than_its_backup() {
+    let scene = Scene::start().await;
+    let alpha = &scene.cluster.a;
+    let share =
+        async |user: &str| scene.root.post("/spaces/dev/shares", json!({"user": user})).await;
+    alpha.create_user("bert").await;
+    alpha.create_user("carl").await;
+    share("bert").await.ok();
+    scene.keep_on(alpha).await;
+    share("carl").await.ok();
+    let offer = scene.offer().await;
+    assert!(offer["warnings"].to_string().contains("be shared with carl, because"), "{offer}");
+    assert_eq!(scene.accept(&offer).await.ok()["shares"], json!(["bert"]));
+    share("carl").await.problem("not_running");
 }
 
 #[tokio::test(flavor = "multi_thread")]

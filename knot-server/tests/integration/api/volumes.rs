@@ -2,6 +2,7 @@
 
 mod aside;
 mod old_files;
+mod waits;
 
 use knot_core::{
     id::{Author, Id},

@@ -30,8 +30,10 @@ impl Stage {
             let is_home = self.spaces[n].home() == lost;
             if is_home {
                 let body = self.continuation(next, n).await?;
-                let path = format!("/spaces/{}/recover", self.spaces[n].id);
-                self.insist(next, Method::POST, &path, &body).await?;
+                let path = format!("/spaces/{}", self.spaces[n].id);
+                self.insist(next, Method::POST, &format!("{path}/recover"), &body).await?;
+                let shown = self.look(next, &path).await?;
+                self.note_recovery(next, n, &shown);
             }
             self.spaces[n].files.lose_disk(is_home);
         }

@@ -307,12 +307,24 @@ impl Stage {
         self.tell(deed, &what);
         self.check_right(deed)?;
         self.change_rights(deed);
+        if deed.action == Action::Recover {
+            self.note_recovery(deed.server, deed.space, &response.json());
+        }
         self.change_files(deed, &response.json()).await?;
         if deed.action == Action::DeleteUser {
             let path = format!("/users/{}/undelete", USERS[deed.user]);
             self.change(&token, deed.server, Method::POST, &path, &json!({})).await.ok();
         }
         Ok(true)
+    }
+
+    /// Ends the shares that a recovered space no longer shows. The model does not know which are newer than its backup.
+    pub(super) fn note_recovery(&mut self, server: usize, space: rights::Space, shown: &Value) {
+        for (user, name) in USERS.iter().enumerate() {
+            if !shown["shares"].as_array().unwrap().contains(&json!(name)) {
+                self.known_to_mut(server).set_guest(space, user, false);
+            }
+        }
     }
 
     fn change_rights(&mut self, deed: Deed) {

@@ -11,6 +11,7 @@ use knot_backups::{
     volumes::{Error, Reader, catalogue},
 };
 use knot_core::{
+    id::Id,
     model::{DesiredState, SnapshotRef, Space},
     replica::{Committed, Doc},
 };
@@ -58,6 +59,13 @@ pub struct Readable {
 }
 
 impl Readable {
+    /// Checks the caller's rights again. A request calls this between its last wait and its response.
+    pub async fn confirm(&self, app: &App, caller: &Caller) -> Result<(), Problem> {
+        let (caller, key) = (caller.after_wait(app)?, self.space.id().to_string());
+        let space = find_with_feature(app, &caller, &key, Feature::Exec).await?;
+        check_owner(app, &caller, &space, self.snapshot.clone()).map(drop)
+    }
+
     /// Returns the problem for a read that has failed.
     pub fn problem(&self, app: &App, error: &Error) -> Problem {
         let Error::NotFound(what, _) = error else {
@@ -123,21 +131,21 @@ async fn restore(
     backup: &str,
 ) -> Result<Committed<Space>, Problem> {
     let (space, snapshot) = find_to_restore(app, caller, key, backup).await?;
+    let (caller, space) = confirm_restore(app, caller, space.id(), &snapshot)?;
     let work = newer_work::of(app, &space, &snapshot);
-    change(app, caller, &space, move |edit| {
+    change(app, &caller, &space, move |edit| {
         if let Some(work) = &work {
             newer_work::settle(edit, work);
         }
-        // They were made for other files.
-        edit.retain_keys(Space::offers, |_| false);
         let home = edit.placement.server;
-        edit.set(Space::restore_term, edit.next_placement(home).term);
+        before_share::note_restore(edit, home);
         Space::restore(edit, home, snapshot.reference);
     })
     .await
 }
 
-/// Returns a space and one of its backups, if that can replace volumes of the space now.
+/// Returns a space and one of its backups, if that can replace volumes of the space now. This waits, so
+/// [`confirm_restore`] must follow.
 async fn find_to_restore(
     app: &App,
     caller: &Caller,
@@ -147,15 +155,42 @@ async fn find_to_restore(
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     let snapshot = find(app, caller, &space, backup)?;
     let space = to_change(app, caller, key, SpaceAction::Volumes)?;
-    before_share::check_restore(&space, &snapshot)?;
-    check_home(app, &space)?;
-    duplicate::check_not_copied(app, &space)?;
+    confirm_restore(app, caller, space.id(), &snapshot)?;
     keeper_reach::check(app, &snapshot.reference)?;
     check_can_restart(app, &space, space.placement.server).await?;
     check_with_home(app, &space).await?;
     // A space must not give up its files for a backup that does not open.
     open(app, caller, &snapshot.reference).await?;
     Ok((space, snapshot))
+}
+
+/// Makes the checks of a restore into a space that need no wait. Returns the caller and the space as they are now.
+fn confirm_restore(
+    app: &App,
+    caller: &Caller,
+    space: Id<Space>,
+    snapshot: &Snapshot,
+) -> Result<(Caller, Doc<Space>), Problem> {
+    let (caller, key) = (caller.after_wait(app)?, space.to_string());
+    let space = Lookup::new(app).find_to_enter(&caller, &key)?;
+    check_owner(app, &caller, &space, snapshot.clone())?;
+    to_change(app, &caller, &key, SpaceAction::Volumes)?;
+    before_share::check_restore(&space, snapshot)?;
+    check_home(app, &space)?;
+    duplicate::check_not_copied(app, &space)?;
+    Ok((caller, space))
+}
+
+/// Returns an error if the caller may no longer have the backup of a space with which a new space begins.
+pub(super) fn confirm_source(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    source: &SnapshotRef,
+) -> Result<(), Problem> {
+    let mut all = catalogue::of_space(&app.replica, space.id()).into_iter();
+    let found = all.find(|one| one.reference == *source);
+    found.map_or(Ok(()), |snapshot| check_owner(app, caller, space, snapshot).map(drop))
 }
 
 /// Restores a backup into a new space with the same template, parameters and repository.

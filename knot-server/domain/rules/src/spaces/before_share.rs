@@ -1,10 +1,15 @@
 //! Withholds from a guest what a space had before the share: its owner may have tidied up for that guest.
 
-use knot_backups::volumes::{audience::follows_share, lineage};
+use knot_backups::volumes::{audience::Readers, lineage};
 use knot_core::{
-    id::Id,
-    model::{Space, SystemVolume, User},
+    id::{Id, ServerId},
+    model::{Source, Space, SystemVolume, User, Volume},
     replica::Doc,
+    schema::Edit,
+};
+use knot_facts::{
+    aside::{self, Disk},
+    indexes::volumes_of,
 };
 use knot_records::{Snapshot, SpaceStatus};
 use knot_server_state::{
@@ -17,12 +22,8 @@ use super::former_owners::may_use_all;
 
 /// Returns whether a caller is a guest, and may not have a backup.
 pub fn is_hidden(caller: &Caller, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
-    is_guest(caller, space) && !may_have(space, caller.user, snapshot)
-}
-
-/// A former owner may have the backups of that time.
-fn may_have(space: &Doc<Space>, guest: Id<User>, snapshot: &Snapshot) -> bool {
-    snapshot.owner == Some(guest) || follows_share(space, guest, snapshot)
+    is_guest(caller, space)
+        && Readers::from(snapshot).excluded_guests(space.id(), space).contains(&caller.user)
 }
 
 /// Refuses a guest a backup that has not begun after the share.
@@ -42,17 +43,70 @@ pub(super) fn check_backup(
     Err(Problem::new(Code::NotFound, detail))
 }
 
-/// Refuses to restore a backup into a space whose guests may not have that backup.
-pub(super) fn check_restore(space: &Doc<Space>, snapshot: &Snapshot) -> Result<(), Problem> {
-    if space.shared_with().all(|guest| may_have(space, guest, snapshot)) {
+/// Refuses to restore a backup or a set into a space whose guests may not have its files.
+pub(super) fn check_restore<'a>(
+    space: &Doc<Space>,
+    files: impl Into<Readers<'a>>,
+) -> Result<(), Problem> {
+    check_guests(space, files.into(), "restore the files into", "restore a backup into a new space")
+}
+
+/// Refuses to attach a volume to a space whose guests may not have its files. Only the set of an unused volume says who has
+/// had access to them.
+pub(super) fn check_attach(
+    app: &App,
+    space: &Doc<Space>,
+    volume: &Doc<Volume>,
+) -> Result<(), Problem> {
+    // A volume gets this field from its first space, and is empty until then.
+    if !volume.fields().contains_key(Volume::space.key()) {
+        return Ok(());
+    }
+    let is_it = |disk: &Disk| {
+        disk.is_unused && disk.volume.as_ref().is_some_and(|one| one.id() == volume.id())
+    };
+    let mut sets = aside::of(&app.replica, space).into_iter();
+    let set = sets.find(|one| one.disks.iter().any(is_it)).map(|one| one.set).unwrap_or_default();
+    let action = format!("attach {} to", volume.name);
+    check_guests(space, Readers::from(&set), &action, "attach a new volume")
+}
+
+/// Refuses to put earlier files into a space unless each guest may have them. The texts are for the message.
+fn check_guests(
+    space: &Doc<Space>,
+    readers: Readers<'_>,
+    action: &str,
+    alternative: &str,
+) -> Result<(), Problem> {
+    if readers.excluded_guests(space.id(), space).is_empty() {
         return Ok(());
     }
     let detail = format!(
-        "cannot restore the backup into {}: its guests would get files from a time when they had no access; restore it into a new \
-         space, or end the shares first",
+        "cannot {action} {}: its guests would get files from a time when they had no access; end the shares first, or \
+         {alternative}",
         space.name
     );
     Err(Problem::new(Code::Forbidden, detail))
+}
+
+/// Returns the guests whose shares end if a space is recovered from a backup. A refusal would keep the owner from the
+/// space too.
+pub(super) fn ended_by_recovery(
+    id: Id<Space>,
+    space: &Space,
+    snapshot: &Snapshot,
+) -> Vec<Id<User>> {
+    match space.pending_fill() {
+        // These are the present files of the space.
+        Some(Source::Snapshot(awaited)) if *awaited == snapshot.reference => Vec::new(),
+        _ => Readers::from(snapshot).excluded_guests(id, space),
+    }
+}
+
+/// Records that a space gets earlier files in its next term, on `home`. Ends its offers, which were made for other files.
+pub(super) fn note_restore(edit: &mut Edit<'_, Space>, home: ServerId) {
+    edit.retain_keys(Space::offers, |_| false);
+    edit.set(Space::restore_term, edit.next_placement(home).term);
 }
 
 /// Refuses to share or give a space that has not run since a restore. Its owner has not seen which deleted files are back.
@@ -74,7 +128,11 @@ pub(super) fn has_unseen_restore(app: &App, space: &Doc<Space>) -> bool {
     let replica = &app.replica;
     let mut runs = lineage::ids(replica, space.id()).flat_map(|id| replica.all_records(id));
     let is_later = |(_, status): (_, SpaceStatus)| status.generation.term >= space.restore_term;
-    !space.volume_restores.is_empty() || (space.restore_term > 0 && !runs.any(is_later))
+    // Release 0.4.0 has written its requests there.
+    let is_requested = volumes_of(replica, space.id()).iter().any(|one| !one.replaces.is_empty());
+    is_requested
+        || !space.volume_restores.is_empty()
+        || (space.restore_term > 0 && !runs.any(is_later))
 }
 
 /// Refuses a guest all archives and dropped volumes, even if a role lets that guest change the space's volumes.

@@ -32,7 +32,7 @@ use knot_templates::template_file::notation::is_sealed;
 use uuid::Uuid;
 
 use super::{
-    confined, lifetime, new_names, parameters, place,
+    backups, confined, lifetime, new_names, parameters, place,
     quota::{self, Change},
     repository::{self, Source},
     start::template_heads,
@@ -127,7 +127,7 @@ pub(super) async fn create_with(
     let claims = claim_name(app, caller, key, namesake, &mut wanted.name).await;
     let caller = &caller.after_wait(app)?;
     permissions::check(caller, Action::CreateSpace)?;
-    origin.map_or(Ok(()), |origin| check_origin(app, caller, origin))?;
+    origin.map_or(Ok(()), |origin| check_origin(app, caller, origin, files.as_ref()))?;
     let takeovers = app.replica.get(caller.user).map_or(0, |user| user.takeover_count());
     if let Some(id) = key
         && let Some(space) = created_before(app, caller, id)?
@@ -245,13 +245,21 @@ pub(super) async fn create_with(
 }
 
 /// Returns an error if the caller may no longer have the files of a space, after the request has waited.
-fn check_origin(app: &App, caller: &Caller, origin: &Doc<Space>) -> Result<(), Problem> {
+fn check_origin(
+    app: &App,
+    caller: &Caller,
+    origin: &Doc<Space>,
+    files: Option<&FirstFiles>,
+) -> Result<(), Problem> {
     let now = Lookup::new(app).find_to_enter(caller, &origin.id().to_string())?;
-    if now.owner() == origin.owner() {
-        return Ok(());
+    if now.owner() != origin.owner() {
+        let detail = format!("nothing was created: the owner of {} has just changed", origin.name);
+        return Err(Problem::new(Code::Forbidden, detail));
     }
-    let detail = format!("nothing was created: the owner of {} has just changed", origin.name);
-    Err(Problem::new(Code::Forbidden, detail))
+    match files {
+        Some(FirstFiles::Snapshot(source)) => backups::confirm_source(app, caller, &now, source),
+        Some(FirstFiles::Original(_)) | None => Ok(()),
+    }
 }
 
 fn source_of(asked: &NewRepository) -> Result<Source, Problem> {

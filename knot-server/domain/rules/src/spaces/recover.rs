@@ -97,6 +97,7 @@ pub async fn recover(
     Probe::new(app, caller, request.term.is_some()).check(&space, &plan).await?;
     // The home may have returned while the backup was opened.
     check_due(app, &space, request)?;
+    plan.confirm(app, &caller.after_wait(app)?)?;
     let (from, to) = (space.placement.server, plan.to);
     let committed = change(app, caller, &space, move |edit| plan.apply(edit)).await?;
     tracing::warn!(space = %space.id(), %from, %to, request.force, by = %caller.user,
@@ -117,6 +118,8 @@ pub async fn recover_all(
     let probe = Probe::new(app, caller, false);
     let (shown, plans) = plan_all(app, caller, lost, request, &silent, Some(probe)).await;
     check_lost(app, lost, request)?;
+    let caller = &caller.after_wait(app)?;
+    plans.iter().try_for_each(|plan| plan.confirm(app, caller))?;
     tracing::warn!(from = key, spaces = plans.len(), by = %caller.user, "recovering spaces");
     let mut batch = Batch::new(caller.author());
     for plan in plans {

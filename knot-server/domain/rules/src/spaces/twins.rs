@@ -14,13 +14,13 @@
 
 use knot_api::OtherCopy;
 use knot_core::{
-    id::{Id, ServerId},
-    model::{Placement, Space, Template, User, Volume},
+    id::ServerId,
+    model::{Placement, Space, Template, Volume},
     replica::{Committed, Doc},
 };
 use knot_engine::Platform;
 use knot_facts::{aside::id_of_copy, indexes::volumes_of, servers::share_engine};
-use knot_records::{SpaceStatus, VolumeStatus};
+use knot_records::{AsideSet, SpaceStatus, VolumeStatus};
 use knot_server_state::{
     access::{Caller, check_isolation, permissions::SpaceAction},
     app::{
@@ -104,18 +104,19 @@ pub(super) fn find(app: &App, space: &Doc<Space>, key: &str) -> Option<LostCopy>
     all.find(|copy| key.len() >= MIN_KEY_LEN && copy.id.starts_with(key))
 }
 
-/// Continues a space on the server of another copy, with that copy's files. `owner` is theirs, if that is known.
+/// Continues a space on the server of another copy, with that copy's files. `set` has what is known about them.
 pub(super) async fn restore(
     app: &App,
     caller: &Caller,
     key: &str,
     LostCopy { server, placement, files, .. }: LostCopy,
-    owner: Option<Id<User>>,
+    set: AsideSet,
 ) -> Result<Committed<Space>, Problem> {
     let space = to_change(app, caller, key, SpaceAction::Relocate)?;
     let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     before_share::check_old_files(caller, &space)?;
-    former_owners::check_aside(caller, &space, owner)?;
+    former_owners::check_aside(caller, &space, set.owner)?;
+    before_share::check_restore(&space, &set)?;
     let name = server_name(app, server);
     if files.is_empty() {
         return Err(Problem::new(Code::NotFound, format!("the copy on {name} has left no files")));
@@ -131,6 +132,7 @@ pub(super) async fn restore(
     let committed = change(app, caller, &space, move |edit| {
         // Of two concurrent requests, the second must not begin again.
         if edit.placement == from {
+            before_share::note_restore(edit, server);
             Space::restore_copy(edit, server, placement);
         }
     });

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use knot_core::{
     clock::Timestamp,
+    generation::Generation,
     id::Id,
     model::{Space, Volume},
 };
 use knot_facts::aside::removal_of_home;
-use knot_records::{AsideReason, AsideRecord, AsideSet, ServerStatus, VolumeStatus};
+use knot_records::{AsideReason, AsideRecord, AsideSet, ServerStatus, SpaceStatus, VolumeStatus};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -19,14 +20,21 @@ use crate::api::fixture::{Client, HttpResponse, Server};
 const ARCHIVES: [Uuid; 3] = [Uuid::from_u128(1), Uuid::from_u128(2), Uuid::from_u128(3)];
 
 /// Records that the present owner's disks were set aside together. A larger `time` is a later one, and makes the id.
-async fn record(server: &Server, space: Id<Space>, time: i64, disks: &[String]) -> String {
+pub(super) async fn record(
+    server: &Server,
+    space: Id<Space>,
+    time: i64,
+    disks: &[String],
+) -> String {
     let (replica, subject) = (&server.replica, AsideRecord::subject(space));
     let mut record: AsideRecord = replica.record(subject, replica.me()).unwrap_or_default();
-    let id = time.to_string().repeat(32);
+    let (id, doc) = (time.to_string().repeat(32), replica.get(space).unwrap());
     record.add(AsideSet {
         id: id.clone(),
         reason: AsideReason::Moved,
-        owner: Some(replica.get(space).unwrap().owner()),
+        owner: Some(doc.owner()),
+        space,
+        guests: doc.numbered_shares(),
         time: Some(Timestamp(time * 1_000)),
         disks: disks.iter().cloned().collect(),
         ..AsideSet::default()
@@ -43,6 +51,12 @@ async fn list(client: &Client, space: Id<Space>) -> Vec<Value> {
 
 async fn restore(client: &Client, space: Id<Space>, id: &str, body: Value) -> HttpResponse {
     client.post(&format!("/spaces/{space}/backups/{id}/restore"), body).await
+}
+
+#[track_caller]
+pub(super) fn assert_is_for_no_guest(response: HttpResponse) {
+    let refused = response.problem("forbidden");
+    assert!(refused["detail"].to_string().contains("its guests would get"), "{refused}");
 }
 
 /// Returns the pending requests, as `VOLUME=DISK`.
@@ -126,16 +140,90 @@ async fn a_guest_who_may_change_volumes_gets_no_set() {
     let (server, anna, bert) = server_with_users().await;
     let root = server.root().await;
     let (space, _) = space_with_archived(&server, &anna, &ARCHIVES[..1]).await;
-    let id = record(&server, space, 1, &[ARCHIVES[0].to_string()]).await;
     root.put("/roles/keeper", json!({"permissions": ["see-spaces", "change-spaces"]})).await.ok();
     patch(&root, "/users/bert", json!({"roles": ["user", "keeper"]})).await.ok();
     anna.post("/spaces/web/shares", json!({"user": "bert"})).await.ok();
+    let id = record(&server, space, 1, &[ARCHIVES[0].to_string()]).await;
     assert!(list(&bert, space).await.is_empty());
+    for read in ["directory", "file", "archive", "versions"] {
+        let path = format!("/spaces/{space}/backups/{id}/{read}");
+        let refused = bert.get(&path).await.problem("not_found");
+        assert!(refused["detail"].to_string().contains("has no backup"), "{refused}");
+    }
     for body in [json!({}), json!({"volumes": ["data"]}), json!({"name": "new"})] {
         restore(&bert, space, &id, body).await.problem("not_found");
     }
     bert.delete(&format!("/spaces/{space}/backups/{id}")).await.problem("not_found");
     restore(&anna, space, &id, json!({})).await.ok();
+}
+
+#[tokio::test]
+async fn a_shared_space_gets_only_sets_that_all_its_guests_have_had() {
+    let (server, anna, _) = server_with_users().await;
+    let root = server.root().await;
+    let (space, _) = space_with_archived(&server, &anna, &ARCHIVES).await;
+    let change = async |verb: &str| {
+        anna.post(&format!("/spaces/web/{verb}"), json!({"user": "bert"})).await.ok();
+    };
+    let earlier = record(&server, space, 1, &[ARCHIVES[0].to_string()]).await;
+    change("shares").await;
+    let later = record(&server, space, 2, &[ARCHIVES[1].to_string()]).await;
+    let unknown = list(&anna, space).await[2]["id"].as_str().unwrap().to_owned();
+    for (client, id) in [(&anna, &earlier), (&anna, &unknown), (&root, &earlier)] {
+        for body in [json!({}), json!({"volumes": ["data"]})] {
+            assert_is_for_no_guest(restore(client, space, id, body).await);
+        }
+    }
+    assert!(requests(&server, space).is_empty());
+
+    // The owner may tidy up between two shares.
+    change("unshare").await;
+    change("shares").await;
+    assert_is_for_no_guest(restore(&anna, space, &later, json!({})).await);
+    let last = record(&server, space, 3, &[ARCHIVES[2].to_string()]).await;
+    restore(&anna, space, &last, json!({})).await.ok();
+    change("unshare").await;
+    restore(&anna, space, &earlier, json!({})).await.ok();
+}
+
+#[tokio::test]
+async fn a_share_of_an_undeleted_space_is_newer_than_all_sets_from_before() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &ARCHIVES[..1]).await;
+    anna.post("/spaces/web/shares", json!({"user": "bert"})).await.ok();
+    let id = record(&server, space, 1, &[ARCHIVES[0].to_string()]).await;
+    anna.delete("/spaces/web").await.ok();
+    let undeleted = anna.post("/spaces/web/undelete", json!({})).await.ok();
+    let space: Id<Space> = undeleted["id"].as_str().unwrap().parse().unwrap();
+    let status =
+        VolumeStatus { archived: [ARCHIVES[0].to_string()].into(), ..VolumeStatus::default() };
+    server.replica.publish_record(Volume::id_of(space, "data"), &status).await.unwrap();
+    anna.post("/spaces/web/shares", json!({"user": "bert"})).await.ok();
+    assert_is_for_no_guest(restore(&anna, space, &id, json!({})).await);
+}
+
+#[tokio::test]
+async fn a_shared_space_does_not_continue_with_the_files_of_its_twin() {
+    let (server, anna, _) = server_with_users().await;
+    let key = anna.create_space("web", "rust").await;
+    let (generation, driver) = (Generation { term: 1, n: 1 }, "local".to_owned());
+    server.publish_status(&key, SpaceStatus { generation, driver, ..SpaceStatus::default() }).await;
+    let space: Id<Space> = key.parse().unwrap();
+    let twice = server.replica.edit(space, server.author(), |edit| {
+        edit.put(Space::copies, &Id::from_uuid(edit.placement.server.0), edit.placement);
+        edit.put(Space::copies, &Id::default(), edit.volumes_reset_at);
+        Ok(())
+    });
+    twice.await.unwrap();
+    let change =
+        async |verb: &str| anna.post(&format!("/spaces/web/{verb}"), json!({"user": "bert"})).await;
+    change("shares").await.ok();
+    let shown = anna.get("/spaces/web").await.ok();
+    let id = shown["other_copies"][0]["id"].as_str().unwrap();
+    assert_is_for_no_guest(restore(&anna, space, id, json!({})).await);
+    change("unshare").await.ok();
+    restore(&anna, space, id, json!({})).await.ok();
+    change("shares").await.problem("not_running");
 }
 
 #[tokio::test]

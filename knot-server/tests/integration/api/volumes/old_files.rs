@@ -8,7 +8,10 @@ use knot_records::VolumeStatus;
 use reqwest::StatusCode;
 use serde_json::json;
 
-use super::{new_volume, patch, server_with_users, space_with_archived};
+use super::{
+    aside::{assert_is_for_no_guest, record},
+    new_volume, patch, server_with_users, space_with_archived,
+};
 use crate::api::fixture::Server;
 
 /// Gives a space an unused volume or previous changes, as its home would.
@@ -46,10 +49,47 @@ async fn a_guest_who_may_change_volumes_attaches_none() {
         (format!("/volumes/{old}/attach"), at("/old")),
         (format!("/volumes/{}/attach", cache.as_str().unwrap()), at("/cache")),
     ] {
-        let refused = bert.post(&path, body.clone()).await.problem("forbidden");
+        let refused = bert.post(&path, body).await.problem("forbidden");
         assert!(refused["detail"].to_string().contains("before web was shared"), "{refused}");
-        anna.post(&path, body).await.ok();
     }
+}
+
+#[tokio::test]
+async fn a_shared_space_gets_only_volumes_that_are_new_or_that_its_guests_have_had() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &[]).await;
+    let attach = async |volume: &str| {
+        let wanted = json!({"space": "web", "path": format!("/{}", volume.replace(':', "-"))});
+        anna.post(&format!("/volumes/{volume}/attach"), wanted).await
+    };
+    for name in ["new", "used"] {
+        anna.post("/volumes", new_volume(name)).await.ok();
+    }
+    attach("used").await.ok();
+    anna.post("/volumes/used/detach", json!(null)).await.ok();
+    set_aside(&server, space, "old").await;
+    anna.post("/spaces/web/shares", json!({"user": "bert"})).await.ok();
+    attach("new").await.ok();
+    assert_is_for_no_guest(attach("used").await);
+    assert_is_for_no_guest(attach("web:old").await);
+
+    record(&server, space, 1, &["volumes/old".to_owned()]).await;
+    attach("web:old").await.ok();
+    anna.post("/spaces/web/unshare", json!({"user": "bert"})).await.ok();
+    attach("used").await.ok();
+}
+
+#[tokio::test]
+async fn a_space_is_not_shared_while_a_request_of_release_0_4_waits() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &[]).await;
+    let old = set_aside(&server, space, "old").await;
+    let request = server.replica.edit(old, server.author(), |edit| {
+        edit.set(Volume::replaces, "data".to_owned());
+        Ok(())
+    });
+    request.await.unwrap();
+    anna.post("/spaces/web/shares", json!({"user": "bert"})).await.problem("not_running");
 }
 
 #[tokio::test]

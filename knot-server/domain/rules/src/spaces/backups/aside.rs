@@ -112,14 +112,15 @@ pub async fn restore(
     let files = find(app, caller, &space, id)?;
     let copy = twins::find(app, &space, files.as_ref().map_or(id, |one| one.set.id.as_str()));
     if let Some(copy) = copy.filter(|_| choice.is_none()) {
-        return twins::restore(app, caller, key, copy, files.and_then(|one| one.set.owner)).await;
+        let set = files.map(|one| one.set).unwrap_or_default();
+        return twins::restore(app, caller, key, copy, set).await;
     }
     if let Some(files) = files.filter(|one| choice.is_some() || !is_whole(one)) {
         let space = to_change(app, caller, key, SpaceAction::Volumes)?;
         check(caller, &space, &files)?;
         let targets = choose(app, &space, &files, choice)?;
         if files.server == space.placement.server {
-            return take_back(app, caller, &space, &targets).await;
+            return take_back(app, caller, &space, &files, &targets).await;
         }
         if targets.iter().any(|(name, disk)| name != name_of(disk)) {
             let detail = format!(
@@ -233,18 +234,31 @@ async fn take_back(
     app: &App,
     caller: &Caller,
     space: &Doc<Space>,
+    files: &Aside,
     targets: &Targets,
 ) -> Result<Committed<Space>, Problem> {
-    if space.desired == DesiredState::Running {
-        to_change(app, caller, &space.id().to_string(), SpaceAction::Run)?;
-    }
-    volumes::check_release(app, space)?;
-    check_home(app, space)?;
-    duplicate::check_not_copied(app, space)?;
+    let key = space.id().to_string();
+    let confirm = || -> Result<(Caller, Doc<Space>), Problem> {
+        let caller = caller.after_wait(app)?;
+        let space = to_change(app, &caller, &key, SpaceAction::Volumes)?;
+        if space.desired == DesiredState::Running {
+            to_change(app, &caller, &key, SpaceAction::Run)?;
+        }
+        before_share::check_old_files(&caller, &space)?;
+        check(&caller, &space, files)?;
+        before_share::check_restore(&space, &files.set)?;
+        volumes::check_release(app, &space)?;
+        check_home(app, &space)?;
+        duplicate::check_not_copied(app, &space)?;
+        Ok((caller, space))
+    };
+    confirm()?;
     check_can_restart(app, space, space.placement.server).await?;
     check_with_home(app, space).await?;
-    let wanted = targets.iter().map(|(name, disk)| (name.clone(), disk.reference(space))).collect();
-    volumes::request(app, caller, space, wanted).await
+    let (caller, space) = confirm()?;
+    let wanted =
+        targets.iter().map(|(name, disk)| (name.clone(), disk.reference(&space))).collect();
+    volumes::request(app, &caller, &space, wanted).await
 }
 
 /// Removes a set, or ends the notice about newer work. A deleted space has no list, so there `id` names one archived

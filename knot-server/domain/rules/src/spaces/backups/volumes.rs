@@ -15,7 +15,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{checkpoint, find_to_restore};
+use super::{checkpoint, confirm_restore, find_to_restore};
 use crate::spaces::{change, start, to_change};
 
 /// The first release whose homes restore single volumes.
@@ -38,12 +38,18 @@ pub(super) async fn restore(
     choice: Choice,
 ) -> Result<Committed<Space>, Problem> {
     let (space, snapshot) = find_to_restore(app, caller, key, backup).await?;
-    to_change(app, caller, key, SpaceAction::Run)?;
-    let names = choose(app, &space, &snapshot, choice)?;
-    check_release(app, &space)?;
+    let confirm = || -> Result<(Caller, Doc<Space>, Vec<String>), Problem> {
+        let (caller, now) = confirm_restore(app, caller, space.id(), &snapshot)?;
+        to_change(app, &caller, &now.id().to_string(), SpaceAction::Run)?;
+        let names = choose(app, &now, &snapshot, choice.clone())?;
+        check_release(app, &now)?;
+        Ok((caller, now, names))
+    };
+    confirm()?;
     checkpoint::write(app, caller, &space).await?;
+    let (caller, space, names) = confirm()?;
     let wanted = names.into_iter().map(|name| (name, snapshot.reference.clone())).collect();
-    request(app, caller, &space, wanted).await
+    request(app, &caller, &space, wanted).await
 }
 
 /// Refuses a space whose home would ignore a [`request`].

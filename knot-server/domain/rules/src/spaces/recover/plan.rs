@@ -10,7 +10,7 @@ use knot_backups::{
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
-    model::{DesiredState, Placement, Source, Space, Template},
+    model::{DesiredState, Grant, Placement, Source, Space, Template},
     replica::Doc,
     schema::Edit,
 };
@@ -22,7 +22,11 @@ use knot_facts::{
 };
 use knot_records::{ServerStatus, Snapshot, SpaceStatus, Stage};
 use knot_server_state::{
-    access::{Caller, check_isolation, lookup::user_name},
+    access::{
+        Caller, check_isolation,
+        lookup::user_name,
+        permissions::{self, SpaceAction},
+    },
     app::{
         App, Reachability,
         cluster::{self, server_name},
@@ -31,7 +35,10 @@ use knot_server_state::{
 };
 
 use super::{already_there, stored_data, warnings, was_never_started};
-use crate::spaces::{before_share, former_owners, keeper_reach, place, start::template_deleted};
+use crate::{
+    grants,
+    spaces::{before_share, former_owners, keeper_reach, place, start::template_deleted},
+};
 
 /// The recovery of one space.
 pub(crate) struct Plan {
@@ -76,6 +83,14 @@ impl Plan {
         matches!(self.files, Files::New)
     }
 
+    /// Checks the caller's rights again, after a wait.
+    pub(super) fn confirm(&self, app: &App, caller: &Caller) -> Result<(), Problem> {
+        // The commit reports a deleted space.
+        let Some(space) = app.replica.get(self.space) else { return Ok(()) };
+        permissions::check_space(caller, &space, &space.name, SpaceAction::Relocate)?;
+        self.backup().map_or(Ok(()), |snapshot| check_owner(app, Some(caller), &space, snapshot))
+    }
+
     /// Writes the recovery, unless the space has got another placement since it was planned.
     pub(crate) fn apply(self, edit: &mut Edit<'_, Space>) {
         if edit.placement != self.from {
@@ -87,6 +102,10 @@ impl Plan {
             Files::Kept => {}
             Files::Copy(moved, _) => Space::recover_volumes(edit, moved, Some(Source::Copy)),
             Files::Backup(snapshot) => {
+                for guest in before_share::ended_by_recovery(self.space, edit, &snapshot) {
+                    grants::end(edit, Grant::Share(guest));
+                }
+                edit.set(Space::restore_term, placement.term);
                 Space::recover_volumes(edit, placement, Some(Source::Snapshot(snapshot.reference)))
             }
             // The old home may have started the space unseen.
@@ -158,27 +177,12 @@ impl<'a> Planner<'a> {
         let files = self.files(space, &template, to, backup)?;
         if let Files::Backup(snapshot) = &files {
             keeper_reach::check(self.app, &snapshot.reference)?;
-            self.check_owner(space, snapshot)?;
+            check_owner(self.app, self.caller, space, snapshot)?;
         }
         if let Some(home) = self.servers.iter_mut().find(|one| one.server == to) {
             home.reserved = home.reserved.saturating_add(memory);
         }
         Ok(Plan { space: space.id(), from: space.placement, to, files })
-    }
-
-    /// Returns an error if the caller may not give a former owner's backup to the current one, or is a guest who may
-    /// not have the backup.
-    fn check_owner(&self, space: &Doc<Space>, snapshot: &Snapshot) -> Result<(), Problem> {
-        if !former_owners::is_withheld(&self.app.replica, self.caller, space, snapshot) {
-            let check = |caller| before_share::check_backup(caller, space, snapshot);
-            return self.caller.map_or(Ok(()), check);
-        }
-        let detail = format!(
-            "cannot recover {}: its backup can have files that a former owner has deleted; wait for its home, \
-             or ask an admin to recover it",
-            space.name
-        );
-        Err(Problem::new(Code::Forbidden, detail))
     }
 
     /// Chooses the new home. Servers that have the newest files come first, and then the keeper of the backup.
@@ -313,6 +317,25 @@ impl<'a> Planner<'a> {
         let copy = status.files.incoming(placement).filter(|copy| copy.stage == Stage::Ready)?;
         Some(Files::Copy(placement, copy.updated))
     }
+}
+
+/// Returns an error if the caller may not give a former owner's backup to the current one, or is a guest who may
+/// not have the backup.
+fn check_owner(
+    app: &App,
+    caller: Option<&Caller>,
+    space: &Doc<Space>,
+    snapshot: &Snapshot,
+) -> Result<(), Problem> {
+    if !former_owners::is_withheld(&app.replica, caller, space, snapshot) {
+        return caller.map_or(Ok(()), |caller| before_share::check_backup(caller, space, snapshot));
+    }
+    let detail = format!(
+        "cannot recover {}: its backup can have files that a former owner has deleted; wait for its home, \
+         or ask an admin to recover it",
+        space.name
+    );
+    Err(Problem::new(Code::Forbidden, detail))
 }
 
 /// Returns the memory that a space needs now, in bytes. After a loss, none is kept for stopped spaces.

@@ -2,10 +2,7 @@
 
 use knot_backups::{
     keepers::keeper_of,
-    volumes::{
-        audience::{follows_share, is_private},
-        catalogue, gaps,
-    },
+    volumes::{audience::is_private, catalogue, gaps},
 };
 use knot_core::{model::Space, replica::Doc};
 use knot_facts::{
@@ -13,9 +10,12 @@ use knot_facts::{
     image_stock::{Needed, all_held},
 };
 use knot_records::Snapshot;
-use knot_server_state::app::{App, cluster::server_name};
+use knot_server_state::{
+    access::lookup::user_name,
+    app::{App, cluster::server_name},
+};
 
-use crate::spaces::keeper_reach;
+use crate::spaces::{before_share, keeper_reach};
 
 /// Returns a clause for each warning. None names a file, because not every reader may enter the space.
 pub(super) fn of(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Vec<String> {
@@ -31,10 +31,13 @@ pub(super) fn around(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Vec<
     if is_private(&app.replica, space, snapshot) {
         warnings.push("the backup can have files that a former owner has deleted".to_owned());
     }
-    if space.shared_with().any(|guest| !follows_share(space, guest, snapshot)) {
-        warnings.push(
-            "guests get the files that were deleted between this backup and their share".to_owned(),
-        );
+    let guests = before_share::ended_by_recovery(space.id(), space, snapshot);
+    if !guests.is_empty() {
+        let names =
+            Vec::from_iter(guests.into_iter().map(|guest| user_name(app, guest))).join(", ");
+        warnings.push(format!(
+            "the space will no longer be shared with {names}, because the backup can have files from before that share"
+        ));
     }
     let mut newer = all.iter().take_while(|one| one.reference != snapshot.reference);
     if let Some(keeper) = newer.find_map(|one| keeper_reach::absent_keeper(app, &one.reference)) {

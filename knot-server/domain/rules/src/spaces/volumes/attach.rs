@@ -28,7 +28,6 @@ pub async fn attach(
 ) -> Result<Committed<Volume>, Problem> {
     let volume = find(app, caller, key)?;
     let space = Lookup::new(app).find_for(caller, &space, SpaceAction::Volumes)?;
-    before_share::check_old_files(caller, &space)?;
     if !volume.is_attached(volume.id()) {
         super::refuse_if_retained(app, &volume)?;
     }
@@ -87,7 +86,10 @@ pub async fn attach(
             format!("{other} is already mounted at {path} in {}: choose another path", space.name),
         ));
     }
-    let space_id = space.id();
+    let (caller, space_id) = (&caller.after_wait(app)?, space.id());
+    let space = Lookup::new(app).find_for(caller, &space_id.to_string(), SpaceAction::Volumes)?;
+    before_share::check_old_files(caller, &space)?;
+    before_share::check_attach(app, &space, &volume)?;
     change(app, caller, &volume, move |edit| {
         edit.set(Volume::space, space_id);
         edit.set(Volume::path, path);

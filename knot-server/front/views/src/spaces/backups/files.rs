@@ -67,6 +67,7 @@ pub async fn versions(
     let _slot = app.open_backups.wait(caller.user).await?;
     let references = usable.iter().map(|one| one.reference.clone()).collect();
     let versions = app.backups.versions(references, path).await;
+    found.confirm(app, caller).await?;
     let versions = versions.map_err(|error| found.problem(app, &error))?.into_iter();
     let version = |(reference, entry): (SnapshotRef, Entry)| {
         let time = usable.iter().find(|one| one.reference == reference)?.time.to_string();

@@ -66,6 +66,7 @@ async fn list(
     let found = find_readable(&app, &caller, &key, &backup, &unescape(&query.path)).await?;
     let (reader, _slot) = open(&app, &caller, &found.snapshot.reference).await?;
     let directory = files::directory(&app, &found, &reader, query.offset).await?;
+    found.confirm(&app, &caller).await?;
     Ok(caller.answer(Json(directory), &document_token(&found.space)))
 }
 
@@ -96,6 +97,7 @@ async fn download(
             return Err(if can_list { is_directory(&path) } else { problem });
         }
     };
+    found.confirm(&app, &caller).await?;
     let response = attachment(app, caller, (&found, slot), name_of(&found), content.boxed());
     Ok(([(header::CONTENT_LENGTH, size.to_string())], response).into_response())
 }
@@ -109,6 +111,7 @@ async fn archive(
     let found = find_readable(&app, &caller, &key, &backup, &unescape(&path)).await?;
     let (reader, slot) = open(&app, &caller, &found.snapshot.reference).await?;
     reader.entry(&found.path).await.map_err(|error| found.problem(&app, &error))?;
+    found.confirm(&app, &caller).await?;
     let content = reader.pack(found.path.clone(), name_of(&found).to_vec());
     Ok(attachment(app, caller, (&found, slot), &[name_of(&found), b".tar"].concat(), content))
 }
