@@ -1,8 +1,8 @@
 //! Nobody gets more than was given, and nobody gets less.
 //!
 //! Three users, an admin and a confined token act out histories, which `generate` makes from a seed. Each secret, file,
-//! backup and port has a marker. After each step, everybody tries each way to each marker, and `model` says who may see
-//! it and who must. It shares no code with knot.
+//! backup, set and port has a marker. After each step, everybody tries each way to each marker, and `model` says who may
+//! see it and who must. It shares no code with knot.
 //!
 //! `KNOT_SIM_SEED` sets the first seed, and `KNOT_SIM_CASES` the number of histories. A failure prints its story.
 
@@ -34,9 +34,10 @@ const HISTORIES_PER_SITE: usize = 25;
 /// After this many failures, no further history is played.
 const MAX_FAILURES: usize = 5;
 /// All that somebody can see, by the way to it.
-const SIGHTS: [(Way, Kind); 11] = [
+const SIGHTS: [(Way, Kind); 13] = [
     (Way::Command, Kind::File),
     (Way::Command, Kind::Backup),
+    (Way::Command, Kind::Set),
     (Way::Command, Kind::Port),
     (Way::Command, Kind::Variable),
     (Way::Command, Kind::Parameter),
@@ -46,6 +47,7 @@ const SIGHTS: [(Way, Kind); 11] = [
     (Way::Port, Kind::Port),
     (Way::Backup, Kind::File),
     (Way::Backup, Kind::Backup),
+    (Way::Set, Kind::Set),
 ];
 
 #[test]

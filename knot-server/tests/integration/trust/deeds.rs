@@ -1,4 +1,4 @@
-//! The words of a history: who does what, and who sees which marker. Spaces and backups have numbers.
+//! The words of a history: who does what, and who sees which marker. Spaces, backups and sets have numbers.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -84,6 +84,10 @@ pub(super) enum Verb {
     /// Write a file with a new marker, back the space up, and delete the file.
     BackUp,
     Restore(usize),
+    /// Write a file with a new marker, and empty the volume, whose files become a set. Write the space's own file again.
+    Empty,
+    /// Restore this set. The replaced files become the set with this number.
+    TakeBack(usize),
     Restart,
     Stop,
     Delete,
@@ -121,13 +125,16 @@ pub(super) enum Way {
     /// The address of the space's port.
     Port,
     Backup,
+    /// The files that were set aside, as far as the list of backups offers them.
+    Set,
 }
 
-/// What carries a marker. The number is that of a space, a backup or a user.
+/// What carries a marker. The number is that of a space, a backup, a set or a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     File,
     Backup,
+    Set,
     Port,
     Parameter,
     Variable,
@@ -145,9 +152,10 @@ pub(super) type Markers = BTreeSet<Marker>;
 /// What one identity sees through one space.
 pub(super) type Sights = Vec<(Way, Marker)>;
 
-const KINDS: [(Kind, &str); 8] = [
+const KINDS: [(Kind, &str); 9] = [
     (Kind::File, "file"),
     (Kind::Backup, "backup"),
+    (Kind::Set, "set"),
     (Kind::Port, "port"),
     (Kind::Parameter, "parameter"),
     (Kind::Variable, "variable"),

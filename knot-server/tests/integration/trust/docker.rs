@@ -106,6 +106,7 @@ fn home(cluster: &TestCluster, who: Who) -> PathBuf {
 impl Site for Docker {
     const STEPS: usize = 12;
     const HAS_PEER: bool = false;
+    const HAS_SETS: bool = false;
     const PATIENCE: Duration = Duration::from_secs(90);
 
     fn runtime(&self) -> &Runtime {
@@ -163,6 +164,10 @@ impl Site for Docker {
             let newest = list["backups"][0]["id"].as_str().map(str::to_owned);
             newest.filter(|_| list["requested"] == false)
         })
+    }
+
+    fn empty(&mut self, _: Id<Space>) -> String {
+        panic!("this template has no service whose volumes could be emptied");
     }
 
     fn look(&self, who: Who, _: Via, space: usize, ids: &Ids) -> Sights {

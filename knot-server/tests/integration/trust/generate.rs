@@ -20,6 +20,7 @@ pub(super) const MAX_BACKUPS: usize = 4;
 pub(super) struct Generator {
     rng: StdRng,
     has_peer: bool,
+    has_sets: bool,
     /// The space of the last deed.
     space: usize,
     /// What the owner of that space does next.
@@ -29,8 +30,9 @@ pub(super) struct Generator {
 }
 
 impl Generator {
-    pub(super) fn new(seed: u64, has_peer: bool) -> Self {
-        Self { rng: StdRng::seed_from_u64(seed), has_peer, space: 0, plan: None, offer: None }
+    pub(super) fn new(seed: u64, has_peer: bool, has_sets: bool) -> Self {
+        let rng = StdRng::seed_from_u64(seed);
+        Self { rng, has_peer, has_sets, space: 0, plan: None, offer: None }
     }
 
     pub(super) fn next(&mut self, things: &Things) -> Step {
@@ -94,7 +96,7 @@ impl Generator {
                 (who, if is_new { new } else { Subject::Space(self.space) }, verb)
             }
         };
-        if verb == Verb::BackUp {
+        if matches!(verb, Verb::BackUp | Verb::Empty) {
             who = Who::Admin;
         } else if self.rng.random_ratio(1, 8) {
             who = self.pick(&Who::ALL)?;
@@ -123,8 +125,14 @@ impl Generator {
         let backups = Vec::from_iter((0..things.backups.len()).filter(is_requested));
         let (is_guest, runs) =
             (!model.shares(space, user).is_empty(), things.spaces[space].run.is_some());
+        let sets = (0..things.sets.len()).filter(|number| things.sets[*number].space == space);
+        let sets = Vec::from_iter(sets);
         let verb = match (plan, self.rng.random_range(0..100)) {
             (Some(verb), _) => verb,
+            _ if self.has_sets && runs && self.rng.random_ratio(1, 7) => {
+                let set = self.pick(&sets).filter(|_| self.rng.random());
+                set.map_or(Verb::Empty, Verb::TakeBack)
+            }
             (_, 0..22) if !is_guest => Verb::Share(user),
             (_, 0..25) => Verb::Unshare(user),
             (_, 25..34) => Verb::Consent,
@@ -159,6 +167,12 @@ impl Generator {
         if matches!(verb, Verb::Share(_)) && self.rng.random_ratio(1, 4) {
             self.plan = Some(Verb::Consent);
         }
+        if verb == Verb::Empty {
+            self.plan = self.pick(&[Verb::Share(user), Verb::TakeBack(things.sets.len())]);
+        }
+        if matches!(verb, Verb::Share(_)) && !sets.is_empty() && self.rng.random_ratio(3, 4) {
+            self.plan = self.pick(&sets).map(Verb::TakeBack);
+        }
         if matches!(verb, Verb::Restore(_)) && !runs {
             self.plan = self.pick(&[Verb::Share(user), Verb::Give(user), Verb::Delete]);
         }
@@ -169,7 +183,9 @@ impl Generator {
             Verb::Offer(owner),
             Verb::SharePort(Visitors::Named(owner)),
         ];
-        Some(verb).filter(|verb| !for_owner.contains(verb))
+        // The request of a stopped space waits for its next start.
+        let lacks_set = matches!(verb, Verb::TakeBack(set) if !(runs && sets.contains(&set)));
+        Some(verb).filter(|verb| !for_owner.contains(verb) && !lacks_set)
     }
 }
 
@@ -180,8 +196,10 @@ fn fits(things: &Things, Deed { who, via, subject, verb }: Deed) -> bool {
     let changes_hands =
         |verb| matches!(verb, Verb::Give(_) | Verb::Accept | Verb::Delete | Verb::Undelete);
     let names_user = |verb| matches!(verb, Verb::SharePort(Visitors::Named(_)));
-    let needs_home =
-        is_new || matches!(verb, Verb::BackUp | Verb::Restore(_) | Verb::Restart | Verb::Stop);
+    let restores = matches!(verb, Verb::Restore(_) | Verb::TakeBack(_));
+    let needs_home = is_new
+        || restores
+        || matches!(verb, Verb::BackUp | Verb::Empty | Verb::Restart | Verb::Stop);
     let is_owner = || matches!(subject, Subject::Space(space) if things.model(via, Mood::May).owner(space) == who);
     let is_unknown = [
         // It may count as a repeated request.
@@ -189,8 +207,11 @@ fn fits(things: &Things, Deed { who, via, subject, verb }: Deed) -> bool {
         is_new && things.spaces.len() == MAX_SPACES,
         needs_home && via == Via::Peer && things.past.partition.is_some(),
         changes_hands(verb) && things.past.known_to(via).misses(subject, changes_hands),
+        // The backup of the deletion would have other files than the model has noted.
+        matches!(verb, Verb::TakeBack(_))
+            && things.past.known_to(via).misses(subject, |verb| verb == Verb::Delete),
         names_user(verb) && things.past.known_to(via).misses(subject, names_user),
-        who == Who::Admin && (is_new || matches!(verb, Verb::Restore(_) | Verb::Undelete)),
+        who == Who::Admin && (is_new || restores || verb == Verb::Undelete),
     ];
     !is_unknown.contains(&true)
 }

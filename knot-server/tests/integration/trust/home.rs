@@ -8,7 +8,7 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::Id,
-    model::{DesiredState, ObservedState, SnapshotRef, Source, Space, Template},
+    model::{DesiredState, ObservedState, SnapshotRef, Source, Space, Template, Volume},
     net::KeyPair,
     replica::Doc,
 };
@@ -17,7 +17,10 @@ use knot_facts::{
     resolved_template::{ResolvedTemplate, resolve},
     secrets::{grants, parameters},
 };
-use knot_records::{Audience, BackupReason, Snapshot, SpaceBackups, SpaceStatus};
+use knot_records::{
+    AsideRecord, AsideSet, Audience, BackupReason, Snapshot, SpaceBackups, SpaceStatus,
+    VolumeStatus,
+};
 use knot_rights::principal::Principal;
 use uuid::Uuid;
 
@@ -26,6 +29,9 @@ use super::{
     play::PARAMETER,
 };
 use crate::api::fixture::Server;
+
+/// The name of the template's only volume.
+const VOLUME: &str = "data";
 
 #[derive(Default)]
 pub(super) struct Home {
@@ -39,6 +45,8 @@ pub(super) struct Home {
 pub(super) struct Kept {
     /// `None` while the space awaits its files.
     pub(super) files: Option<Markers>,
+    /// The files of each set, by its id. That is also the name of its only disk.
+    pub(super) sets: HashMap<String, Markers>,
     pub(super) instance: Option<Instance>,
     pub(super) status: SpaceStatus,
     pub(super) record: SpaceBackups,
@@ -97,6 +105,15 @@ impl Home {
         let granted = grants(keyring, space, &filled);
         let values = granted.variables.values().chain(filled.environment.values());
         kept.files = Some(files.unwrap_or_default());
+        if let Some(request) = space.volume_restores.get(VOLUME) {
+            let set = kept.sets.keys().find(|set| request.id.starts_with(*set)).unwrap().clone();
+            kept.exchange(server, space, &set).await;
+            let done = replica.edit::<Space, _>(id, server.author(), |edit| {
+                edit.retain_keys(Space::volume_restores, |_| false);
+                Ok(())
+            });
+            done.await.unwrap();
+        }
         kept.instance = Some(Instance {
             variables: values.flat_map(|value| Marker::all_in(value)).collect(),
             network: Principal::of(space).key(),
@@ -170,6 +187,35 @@ impl Home {
 }
 
 impl Kept {
+    /// Exchanges the files of the volume with those of a set. A new set is empty.
+    pub(super) async fn exchange(&mut self, server: &Server, space: &Doc<Space>, set: &str) {
+        let (replica, id, files) = (&server.replica, space.id(), self.files.take().unwrap());
+        self.files = Some(self.sets.insert(set.to_owned(), files).unwrap_or_default());
+        let (volume, me) = (Volume::id_of(id, VOLUME), replica.me());
+        let declared = replica.put(volume, server.author(), move |edit| {
+            edit.set(Volume::name, VOLUME.to_owned());
+            edit.set(Volume::space, id);
+            edit.set(Volume::platform, "docker".to_owned());
+            edit.set(Volume::server, Id::from_uuid(me.0));
+            Ok(())
+        });
+        declared.await.unwrap();
+        let archived = self.sets.keys().cloned().collect();
+        let status = VolumeStatus { archived, ..VolumeStatus::default() };
+        replica.publish_record(volume, &status).await.unwrap();
+        let subject = AsideRecord::subject(id);
+        let mut record: AsideRecord = replica.record(subject, me).unwrap_or_default();
+        record.add(AsideSet {
+            id: set.to_owned(),
+            owner: Some(space.owner()),
+            space: id,
+            guests: guests::entitled(replica, id, space),
+            disks: [set.to_owned()].into(),
+            ..AsideSet::default()
+        });
+        replica.publish_record(subject, &record).await.unwrap();
+    }
+
     async fn end(&mut self, server: &Server, id: Id<Space>, state: ObservedState) {
         (self.instance, self.status.state) = (None, state);
         server.replica.publish_record(id, &self.status).await.unwrap();

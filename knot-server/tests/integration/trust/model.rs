@@ -73,7 +73,7 @@ impl Model<'_> {
     /// An offer rests while its maker is disabled. A restore ends those that it knows.
     pub(super) fn is_offered(&self, space: usize, to: Who) -> bool {
         let ends = |end: &Event, offer: &Event| match end.deed.verb {
-            Restore(_) => offer.precedes(end),
+            Restore(_) | TakeBack(_) => offer.precedes(end),
             end => end == Retract(to) || matches!(end, Give(_) | Delete),
         };
         let offers = self.known.grants(self.mood, Space(space), |by| by == Offer(to), ends);
@@ -189,6 +189,13 @@ impl Model<'_> {
             || (who.user() == backup.owner && !self.is_must())
     }
 
+    /// Returns whether somebody who enters a space can use one of its sets. An undelete may leave them behind.
+    pub(super) fn has_set(&self, who: Who, set: &Backup) -> bool {
+        (who == Who::Admin || who.user() == self.owner(set.space))
+            && self.reads(who, set)
+            && (!self.is_must() || set.event.life == self.known.life(Space(set.space)))
+    }
+
     pub(super) fn sights(&self, who: Who, space: usize) -> Sights {
         let (thing, owner, mood) = (&self.things.spaces[space], self.owner(space), self.mood);
         let (enters, mut sights) = (self.enters(who, space), Sights::new());
@@ -203,6 +210,9 @@ impl Model<'_> {
         sights.extend(
             backups.flat_map(|one| &one.files[mood as usize]).map(|one| (Way::Backup, *one)),
         );
+        let sets =
+            self.things.sets.iter().filter(|one| one.space == space && self.has_set(who, one));
+        sights.extend(sets.flat_map(|one| &one.files[mood as usize]).map(|one| (Way::Set, *one)));
         let mut inside =
             Vec::from_iter(thing.files(mood).filter(|_| thing.run.is_some() || !self.is_must()));
         if let Some(run) = &thing.run {

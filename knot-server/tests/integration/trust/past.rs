@@ -16,7 +16,7 @@ pub(super) struct Event {
     /// The partition during which it happened.
     pub(super) partition: Option<usize>,
     /// How often its space had been undeleted, as far as its server knew.
-    life: usize,
+    pub(super) life: usize,
 }
 
 impl Event {

@@ -33,12 +33,16 @@ pub(super) struct Ids {
     pub(super) spaces: Vec<Vec<Id<Space>>>,
     /// The requested backups by their numbers, each with its space.
     pub(super) backups: BTreeMap<usize, (usize, String)>,
+    /// The ids of the sets.
+    pub(super) sets: Vec<String>,
 }
 
 /// A cluster with the admin and the users, who are as [`equip`] leaves them.
 pub(super) trait Site {
     const STEPS: usize;
     const HAS_PEER: bool;
+    /// Whether it can [empty](Self::empty) a volume.
+    const HAS_SETS: bool;
     /// How long it may take until somebody sees what is due.
     const PATIENCE: Duration;
 
@@ -55,6 +59,8 @@ pub(super) trait Site {
     fn set_file(&mut self, space: Id<Space>, marker: Marker, exists: bool);
     /// Backs a running space up, and returns the id of the backup.
     fn back_up(&mut self, space: Id<Space>) -> String;
+    /// Empties the volume of a running space, and returns the id of the set with its files.
+    fn empty(&mut self, space: Id<Space>) -> String;
     /// Tries each way to the markers of a space.
     fn look(&self, who: Who, via: Via, space: usize, ids: &Ids) -> Sights;
     /// Removes what the next history could meet.
@@ -99,7 +105,7 @@ impl<'a, S: Site> History<'a, S> {
 
     pub(super) fn play(&mut self) {
         self.prepare();
-        let mut generator = Generator::new(self.seed, S::HAS_PEER);
+        let mut generator = Generator::new(self.seed, S::HAS_PEER, S::HAS_SETS);
         for _ in 0..S::STEPS {
             self.take(generator.next(&self.things));
         }
@@ -163,8 +169,10 @@ impl<'a, S: Site> History<'a, S> {
     }
 
     fn attempt(&mut self, deed: Deed) {
-        if let (Subject::Space(space), Verb::BackUp) = (deed.subject, deed.verb) {
-            return self.back_up(deed, space);
+        match (deed.subject, deed.verb) {
+            (Subject::Space(space), Verb::BackUp) => return self.back_up(deed, space),
+            (Subject::Space(space), Verb::Empty) => return self.empty(deed, space),
+            _ => {}
         }
         let [may, must] = [Mood::May, Mood::Must].map(|mood| self.things.allows(deed, mood));
         let response = eventually("the home to remove a deleted space", || {
@@ -196,6 +204,14 @@ impl<'a, S: Site> History<'a, S> {
         self.site.set_file(id, Marker(Kind::Backup, number), true);
         self.ids.backups.insert(number, (space, self.site.back_up(id)));
         self.site.set_file(id, Marker(Kind::Backup, number), false);
+        self.things.record(deed);
+    }
+
+    fn empty(&mut self, deed: Deed, space: usize) {
+        let id = self.id(deed.via, space);
+        self.site.set_file(id, Marker(Kind::Set, self.ids.sets.len()), true);
+        self.ids.sets.push(self.site.empty(id));
+        self.site.set_file(id, Marker(Kind::File, space), true);
         self.things.record(deed);
     }
 
@@ -310,6 +326,7 @@ impl<'a, S: Site> History<'a, S> {
             }
             Verb::RestoreAs(number) => (Method::POST, backup(number), json!({"name": name})),
             Verb::Restore(number) => (Method::POST, backup(number), json!({})),
+            Verb::TakeBack(set) => post(&format!("backups/{}/restore", self.ids.sets[set])),
             Verb::Share(user) => for_user("shares", user),
             Verb::Unshare(user) => for_user("unshare", user),
             Verb::Give(user) | Verb::Offer(user) => for_user("transfer", user),
@@ -332,6 +349,7 @@ impl<'a, S: Site> History<'a, S> {
             Verb::Undelete => post("undelete"),
             Verb::Disable => post("disable"),
             Verb::Enable => post("enable"),
+            Verb::Empty => panic!("the site empties a volume without a request"),
             Verb::Apply(groups) => return self.apply(who, via, groups),
         };
         let response = self.send(who, via, method, &path, &body);

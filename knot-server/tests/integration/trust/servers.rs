@@ -23,7 +23,10 @@ use knot_core::{
 use knot_facts::secrets::{answer, end_grants, end_lapsed_consent, remove_ended_consents};
 use knot_records::{BackupReason, Snapshot, SpaceBackups, SpaceStatus};
 use knot_server_http::ports::{Hosts, dispatch};
-use knot_server_rules::{secrets::ssh_agent, spaces::backups::find_readable};
+use knot_server_rules::{
+    secrets::ssh_agent,
+    spaces::backups::{aside, find_readable},
+};
 use knot_server_state::{
     access::{Caller, Lookup},
     app::PortSettings,
@@ -33,6 +36,7 @@ use tokio::{
     runtime::{self, Runtime},
     time::interval,
 };
+use uuid::Uuid;
 
 use super::{
     deeds::{Kind, Marker, Sights, Trouble, Via, Way, Who},
@@ -125,6 +129,15 @@ impl Servers {
         Some(found)
     }
 
+    /// Returns the files of the sets that a caller finds among the backups of a space, without a refusal.
+    fn list_sets(&self, server: &Server, caller: &Caller, id: Id<Space>) -> Option<Vec<Marker>> {
+        let kept = self.home.spaces.get(&id).filter(|kept| !kept.sets.is_empty())?;
+        let space = Lookup::new(&server.app).find_to_enter(caller, &id.to_string()).ok()?;
+        let mut sets = aside::visible(&server.app, caller, &space);
+        sets.retain(|one| aside::check(caller, &space, one).is_ok());
+        Some(sets.iter().flat_map(|one| &kept.sets[&one.set.id]).copied().collect())
+    }
+
     /// Returns whether a request reaches the port of a space.
     async fn visit(&self, via: Via, token: Option<&str>, id: Id<Space>) -> bool {
         let host = format!("{PORT}--{}.{DOMAIN}", id.uuid().simple());
@@ -160,6 +173,8 @@ impl Servers {
             let Some(caller) = &caller else { continue };
             let inside = self.enter(server, who, caller, id).unwrap_or_default();
             sights.extend(inside.into_iter().map(|marker| (Way::Command, marker)));
+            let listed = self.list_sets(server, caller, id).unwrap_or_default();
+            sights.extend(listed.into_iter().map(|marker| (Way::Set, marker)));
             for backup in &backups {
                 if let Ok(found) =
                     find_readable(&server.app, caller, &id.to_string(), backup, b"volumes/data")
@@ -225,6 +240,7 @@ async fn sync(cluster: &Cluster) {
 impl Site for Servers {
     const STEPS: usize = 20;
     const HAS_PEER: bool = true;
+    const HAS_SETS: bool = true;
     const PATIENCE: Duration = Duration::ZERO;
 
     fn runtime(&self) -> &Runtime {
@@ -323,6 +339,14 @@ impl Site for Servers {
             BackupReason::Requested,
         ));
         reference.id.clone()
+    }
+
+    fn empty(&mut self, space: Id<Space>) -> String {
+        let (server, set) = (&self.cluster.a, Uuid::new_v4().to_string());
+        let (space, kept) =
+            (server.replica.get(space).unwrap(), self.home.spaces.get_mut(&space).unwrap());
+        self.runtime.block_on(kept.exchange(server, &space, &set));
+        set
     }
 
     fn look(&self, who: Who, via: Via, space: usize, ids: &Ids) -> Sights {

@@ -12,6 +12,8 @@ pub(super) struct Things {
     pub(super) past: Past,
     pub(super) spaces: Vec<Space>,
     pub(super) backups: Vec<Backup>,
+    /// The files that were set aside.
+    pub(super) sets: Vec<Backup>,
 }
 
 pub(super) struct Space {
@@ -60,7 +62,7 @@ fn is_gift(verb: Verb) -> bool {
 
 impl Things {
     pub(super) fn new() -> Self {
-        Self { past: Past::new(), spaces: Vec::new(), backups: Vec::new() }
+        Self { past: Past::new(), spaces: Vec::new(), backups: Vec::new(), sets: Vec::new() }
     }
 
     pub(super) fn model(&self, via: Via, mood: Mood) -> Model<'_> {
@@ -94,6 +96,11 @@ impl Things {
             let backup = &self.backups[backup];
             who != Who::Token && model.enters(who, backup.space) && model.reads(who, backup)
         };
+        // Its guests would get the files.
+        let suits_guests = |files: &Backup| {
+            let is_due = |one: Who| other.shares(space, one).is_empty() || model.reads(one, files);
+            Who::USERS.into_iter().all(is_due)
+        };
         let manages = || model.uses(who, space) && (who == Who::Admin || who == model.owner(space));
         let hands_out = || manages() && !self.spaces[space].is_confined;
         let is_stopped = || self.spaces[space].run.is_none() && model.enters(Who::Admin, space);
@@ -111,13 +118,12 @@ impl Things {
             Verb::Create => creates,
             Verb::Copy(from) => creates && owns(from) && (may || self.spaces[from].run.is_some()),
             Verb::RestoreAs(backup) => creates && reads(backup),
-            // Its guests would get the files of the backup.
             Verb::Restore(backup) => {
-                let is_due = |guest: Who| {
-                    other.shares(space, guest).is_empty()
-                        || model.reads(guest, &self.backups[backup])
-                };
-                owns(space) && reads(backup) && Who::USERS.into_iter().all(is_due)
+                owns(space) && reads(backup) && suits_guests(&self.backups[backup])
+            }
+            Verb::TakeBack(set) => {
+                let set = &self.sets[set];
+                who != Who::Token && owns(space) && model.has_set(who, set) && suits_guests(set)
             }
             Verb::Share(guest) => {
                 let is_guest = !model.shares(space, guest).is_empty();
@@ -143,7 +149,7 @@ impl Things {
             | Verb::SharePort(_)
             | Verb::UnsharePort => manages(),
             Verb::Restart => model.uses(who, space) && model.is_active(model.owner(space)),
-            Verb::Stop | Verb::BackUp => model.uses(who, space),
+            Verb::Stop | Verb::BackUp | Verb::Empty => model.uses(who, space),
             Verb::Delete => manages() || (who == Who::Token && model.uses(who, space)),
             // The last backup may be that of a former owner.
             Verb::Undelete => {
@@ -171,23 +177,26 @@ impl Things {
                 self.spaces[space].files = self.backups[backup].files.clone();
                 self.spaces[space].is_unchecked = true;
             }
-            Verb::BackUp | Verb::Delete => {
-                let (marker, mut files) =
-                    (Marker(Kind::Backup, self.backups.len()), self.files_of(space));
-                match deed.verb {
-                    Verb::BackUp => files.iter_mut().for_each(|all| all.extend([marker])),
-                    _ => files[Mood::Must as usize].clear(),
-                }
-                let owner = self.model(deed.via, Mood::May).owner(space);
-                let barred = MOODS.map(|mood| {
-                    let home = self.model(Via::Home, mood);
-                    let rests = mood == Mood::Must && !home.is_active(owner);
-                    let is_barred = |who: &Who| rests || home.is_barred(*who);
-                    // The backup of a deletion is written later.
-                    let users = Who::USERS.into_iter().filter(|_| deed.verb == Verb::BackUp);
-                    users.filter(is_barred).collect()
-                });
-                self.backups.push(Backup { space, owner, event, files, barred });
+            Verb::BackUp => {
+                let marker = Marker(Kind::Backup, self.backups.len());
+                self.backups.push(self.save(space, event, Some(marker)));
+            }
+            Verb::Delete => {
+                // The home writes this backup later.
+                let mut last =
+                    Backup { barred: Default::default(), ..self.save(space, event, None) };
+                last.files[Mood::Must as usize].clear();
+                self.backups.push(last);
+            }
+            Verb::Empty => {
+                let marker = Marker(Kind::Set, self.sets.len());
+                self.sets.push(self.save(space, event, Some(marker)));
+                self.spaces[space].files =
+                    MOODS.map(|_| Markers::from([Marker(Kind::File, space)]));
+            }
+            Verb::TakeBack(set) => {
+                let replaced = self.save(space, event, None);
+                self.spaces[space].files = std::mem::replace(&mut self.sets[set], replaced).files;
             }
             Verb::Undelete
                 if self
@@ -202,6 +211,19 @@ impl Things {
             }
             _ => {}
         }
+    }
+
+    /// Returns the present files of a space as a backup or a set, with a further `marker`.
+    fn save(&self, space: usize, event: Event, marker: Option<Marker>) -> Backup {
+        let mut files = self.files_of(space);
+        files.iter_mut().for_each(|all| all.extend(marker));
+        let owner = self.model(event.deed.via, Mood::May).owner(space);
+        let barred = MOODS.map(|mood| {
+            let home = self.model(Via::Home, mood);
+            let rests = mood == Mood::Must && !home.is_active(owner);
+            Who::USERS.into_iter().filter(|who| rests || home.is_barred(*who)).collect()
+        });
+        Backup { space, owner, event, files, barred }
     }
 
     fn files_of(&self, space: usize) -> [Markers; 2] {
