@@ -63,6 +63,7 @@ pub async fn versions(
     let usable = Vec::from_iter(listed.filter(|one| refusal(app, caller, space, one).is_none()));
     let references = usable.iter().map(|one| one.reference.clone()).collect();
     let versions = app.backups.versions(references, path, opened).await;
+    found.confirm(app, caller).await?;
     let versions = versions.map_err(|error| found.problem(app, &error))?.into_iter();
     let version = |(reference, entry): (SnapshotRef, Entry)| {
         let time = usable.iter().find(|one| one.reference == reference)?.time.to_string();
