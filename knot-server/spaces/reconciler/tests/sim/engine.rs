@@ -67,6 +67,10 @@ pub(crate) struct Contents {
     volumes: BTreeSet<Uuid>,
     /// The volumes with which an instance has run. All others are empty.
     used: BTreeSet<Uuid>,
+    /// The volumes in which users have worked, each with the last space that has run there.
+    pub(crate) workplaces: BTreeMap<Uuid, Uuid>,
+    /// Those of them that a server has removed with files.
+    pub(crate) removed: Vec<(Uuid, Uuid)>,
     /// Whether the programs of a space write a file when they are stopped.
     pub(crate) writes_at_stops: bool,
     /// The number of agents so far. Each one gets its own port.
@@ -216,6 +220,7 @@ impl Engine {
         let mut contents = self.contents.lock();
         contents.containers.clear();
         contents.used.clear();
+        contents.workplaces.clear();
         contents.journal.clear();
         for volume in std::mem::take(&mut contents.volumes) {
             self.oracle.lock().volume_lost(&read_files(&self.path(volume)));
@@ -233,6 +238,7 @@ impl Engine {
     /// Deletes a volume without a word to the server, as a prune does.
     pub(crate) fn lose_volume(&self, volume: Uuid) {
         assert!(self.contents.lock().forget(volume), "the engine lacks the volume");
+        self.contents.lock().workplaces.remove(&volume);
         self.contents.lock().journal.clear();
         self.oracle.lock().volume_lost(&read_files(&self.path(volume)));
         self.delete(volume);
@@ -289,7 +295,7 @@ impl Engine {
 
     /// Starts the agent of a container, unless it has been started.
     fn run(&self, labels: &Labels) -> Result<Instance, StartError> {
-        let Contents { containers, used, agents, .. } = &mut *self.contents.lock();
+        let Contents { containers, used, workplaces, agents, .. } = &mut *self.contents.lock();
         let Some(at) = containers.iter().position(|one| one.labels == *labels) else {
             return Err(PLATFORM.unknown("start a container", "it was removed").into());
         };
@@ -314,6 +320,7 @@ impl Engine {
             let volume = containers[at].workplace().filter(|volume| used.contains(volume));
             let files = volume.map(|volume| read_files(&self.path(volume)));
             self.oracle.lock().started(space, generation, files);
+            workplaces.extend(containers[at].workplace().map(|volume| (volume, space)));
         }
         used.extend(mounts.values());
         *agents += 1;
@@ -379,6 +386,8 @@ impl Engine {
             self.tell_of(volume, format!("volume {:.8} is removed", volume.to_string()));
             let files = read_files(&self.path(volume));
             let aside = self.delete(volume);
+            let space = contents.workplaces.get(&volume).copied().filter(|_| !files.is_empty());
+            contents.removed.extend(space.map(|space| (volume, space)));
             contents.journal.push(Change::VolumeRemoved { volume, was_used, aside });
             self.oracle.lock().volume_removed(&files);
         }

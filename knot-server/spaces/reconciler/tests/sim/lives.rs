@@ -1,9 +1,9 @@
-//! Generated lives of spaces: users start, stop, write, move, copy, delete, undelete, prune and continue,
-//! while machines and engines fail.
+//! Generated lives of spaces: users start, stop, write, move, copy, delete, undelete, prune, continue and remove sets,
+//! while machines and engines fail. In an interlude without faults, they empty volumes and take sets back.
 //!
 //! A seed stands for one of the `clusters`, in which ten spaces of generated `templates` live at the same time. Most of
 //! a cluster's cost is the time in which it idles, and they share that. The `oracle` judges each step, `claims` what users
-//! are told meanwhile, and `end` what remains after the faults.
+//! are told meanwhile, `sets` the files that were set aside, and `end` what remains after the faults.
 //!
 //! `KNOT_SIM_SEED` sets the first seed, and `KNOT_SIM_CASES` the number of lives. A seed repeats the steps, but not the
 //! order of all tasks.
@@ -18,10 +18,12 @@ mod harms;
 mod history;
 mod pauses;
 mod requests;
+mod sets;
 mod templates;
 mod troubles;
 
 use std::{
+    collections::BTreeSet,
     env,
     panic::{AssertUnwindSafe, resume_unwind},
     path::PathBuf,
@@ -91,6 +93,8 @@ struct Lives<'a> {
     spaces: Vec<Life>,
     /// The lasting faults, each with its server and its end.
     troubles: Vec<(Trouble, usize, Instant)>,
+    /// The disks of the sets that users have removed.
+    given_up: BTreeSet<String>,
     kind: Kind,
     /// The directories of all repositories.
     repositories: Vec<PathBuf>,
@@ -104,7 +108,7 @@ struct Life {
     /// The ids from before each undelete.
     earlier_ids: Vec<Id<Space>>,
     original: Option<Id<Space>>,
-    /// The user's last request. As with real clients, a server answers only if it holds that.
+    /// The user's requests. As with real clients, a server answers only if it holds them.
     token: CausalityToken,
     /// The last home that the user has seen, and the last target of a move.
     servers: [usize; 2],
@@ -126,6 +130,7 @@ impl<'a> Lives<'a> {
             rng: StdRng::seed_from_u64(seed),
             spaces: Vec::new(),
             troubles: Vec::new(),
+            given_up: BTreeSet::new(),
             slowness: if seed.is_multiple_of(SEEDS_PER_SLOW) { SLOWNESS } else { 1 },
             is_harmed: seed % SEEDS_PER_HARMED == 1,
         };
@@ -137,7 +142,10 @@ impl<'a> Lives<'a> {
 
     async fn live(&mut self) {
         self.begin().await;
-        for _ in 0..SCENES * LIVES_PER_SEED {
+        for scene in 0..SCENES * LIVES_PER_SEED {
+            if scene == SCENES * LIVES_PER_SEED / 2 {
+                self.interlude().await;
+            }
             omit_key_files(&self.repositories);
             // The same draws follow, however many spaces there are.
             let life = usize::from(self.rng.random::<u16>()) % self.spaces.len();
@@ -145,6 +153,7 @@ impl<'a> Lives<'a> {
                 self.step(life).await;
                 let gap = self.rng.random_range(1..=MAX_GAP);
                 self.pass(Duration::from_millis(gap)).await;
+                self.check_removed();
             }
             self.perhaps_harm_backups();
             let pause = self.draw(&PAUSES) * self.slowness;

@@ -160,10 +160,23 @@ impl Oracle {
         self.of(space).written
     }
 
-    fn change(&mut self, space: Uuid, files: Files) {
+    /// Notes that a space has other files from now on.
+    pub(crate) fn change(&mut self, space: Uuid, files: Files) {
         let expected = self.of(space);
         expected.earlier.push((Timestamp::now(), std::mem::replace(&mut expected.files, files)));
         self.offer_to_copies(space);
+    }
+
+    /// Notes that the last change has taken until now, so that a backup from before can have the earlier files.
+    pub(crate) fn change_ended(&mut self, space: Uuid) {
+        if let Some((end, _)) = self.of(space).earlier.last_mut() {
+            *end = Timestamp::now();
+        }
+    }
+
+    /// Notes that a user has removed these files, or has taken them back. No archive needs to have them.
+    pub(crate) fn given_up(&mut self, files: &Files) {
+        self.spaces.values_mut().for_each(|one| one.left.retain(|left| left != files));
     }
 
     /// Lets the unfinished copies of a space have the files that it has now, or may start with.
@@ -220,9 +233,9 @@ impl Oracle {
 
     /// Notes that a fault destroys a volume with these files.
     pub(crate) fn volume_lost(&mut self, files: &Files) {
+        self.given_up(files);
         let mut affected = Vec::new();
         for (space, one) in &mut self.spaces {
-            one.left.retain(|left| left != files);
             let runs = one.running.iter().any(|running| one.recoveries_after(*running) == 0);
             if !runs && one.may_start_with(files) {
                 (one.may_go_back, one.may_be_lost) = (true, true);

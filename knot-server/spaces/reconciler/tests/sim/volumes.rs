@@ -161,16 +161,17 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
 }
 
 /// Kills the home just after it has recorded a request to empty `data`. The simulated engines run no services.
-async fn crash_after_request_to_empty(world: &mut World) {
-    let home = world.replica_of(0);
-    let mut status: SpaceStatus = home.record(world.space, world.id(0)).unwrap();
+pub(crate) async fn crash_after_request_to_empty(world: &mut World) {
+    let server = world.home();
+    let home = world.replica_of(server);
+    let mut status: SpaceStatus = home.record(world.space, world.id(server)).unwrap();
     let services = &mut status.workspace.get_or_insert_default().service_states;
     let db = services.entry("db".to_owned()).or_default();
     db.phase = ServicePhase::Restarting;
     db.to_empty.insert("data".to_owned(), "data-old-1".to_owned());
     home.publish_record(world.space, &status).await.unwrap();
-    world.kill(0).await;
-    world.run(0);
+    world.kill(server).await;
+    world.run(server);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The checks after the end of the faults.
 //!
-//! 1. Without any request, each space comes to rest, and a keeper gets its last files. Its `history` is still there.
+//! 1. Without any request, each space comes to rest, and a keeper gets its last files.
+//!    Its `history` and its `sets` are still there.
 //!    No space stays late, and no backup counts that `harms` have destroyed.
 //!    No space stays paused, and each deletion is undone unless its time is over.
 //! 2. One more server loses its disk, and some of its spaces continue elsewhere. A single server is pruned instead.
@@ -34,11 +35,7 @@ const UNDELETED: usize = 2;
 
 impl Lives<'_> {
     pub(super) async fn end(&mut self) {
-        self.mend_all().await;
-        self.world.story.add("the faults end");
-        self.world.pass(LINKING_TIME).await;
-        self.check_pauses().await;
-        self.come_to_rest().await;
+        self.end_faults().await;
         for life in 0..self.spaces.len() {
             self.turn_to(life);
             self.undelete(life).await;
@@ -52,6 +49,8 @@ impl Lives<'_> {
                 living.push((life, self.check_keeper().await));
             }
         }
+        self.check_disks().await;
+        self.check_saved_set().await;
         self.check_history().await;
         let lost = match self.kind {
             Kind::Single => self.prune_all(&living).await,
@@ -65,6 +64,7 @@ impl Lives<'_> {
                 running.push(life);
             }
         }
+        self.check_disks().await;
         for (life, _) in living {
             self.turn_to(life);
             self.delete(life).await;
@@ -72,6 +72,15 @@ impl Lives<'_> {
         let undeleted = running.sample(&mut self.rng, UNDELETED).copied().collect();
         self.check_undeletes(undeleted).await;
         self.check_removal().await;
+    }
+
+    /// Ends all faults, and waits until each space is at rest.
+    pub(super) async fn end_faults(&mut self) {
+        self.mend_all().await;
+        self.world.story.add("the faults end");
+        self.world.pass(LINKING_TIME).await;
+        self.check_pauses().await;
+        self.come_to_rest().await;
     }
 
     async fn check_undeletes(&mut self, lives: Vec<usize>) {
@@ -104,7 +113,7 @@ impl Lives<'_> {
         None
     }
 
-    fn turn_to(&mut self, life: usize) {
+    pub(super) fn turn_to(&mut self, life: usize) {
         self.world.space = self.spaces[life].id;
         self.world.story.turn_to(Some(self.world.space.uuid()));
     }

@@ -60,7 +60,7 @@ impl World {
         self.backups().into_iter().filter(|one| one.reason != BackupReason::Archived).collect()
     }
 
-    fn may_have_lost(&self, snapshot: &Snapshot) -> bool {
+    pub(super) fn may_have_lost(&self, snapshot: &Snapshot) -> bool {
         let keeper = self.place_of(snapshot);
         self.oracle.lock().has_lost_since(keeper, snapshot.time)
     }

@@ -36,10 +36,12 @@ pub(super) enum Request {
     Delete,
     /// Stops the space. If that has worked in time, an admin prunes its volumes.
     Prune,
+    /// Gives up files that were set aside.
+    RemoveSet,
 }
 
 impl Request {
-    pub(super) const WEIGHTS: [(Self, u32); 9] = [
+    pub(super) const WEIGHTS: [(Self, u32); 10] = [
         (Self::Switch, 8),
         (Self::Restart, 2),
         (Self::Write, 14),
@@ -49,6 +51,7 @@ impl Request {
         (Self::Copy, 3),
         (Self::Delete, 2),
         (Self::Prune, 2),
+        (Self::RemoveSet, 2),
     ];
 }
 
@@ -78,9 +81,7 @@ impl Lives<'_> {
                 self.check_claim(via, is_read).await;
             }
             let (changed, writes) = Writes::of(self.carry_out(life, request, via, other)).await;
-            if !writes.is_empty() {
-                self.spaces[changed].token = writes.token();
-            }
+            self.spaces[changed].token.extend(&writes.token());
             self.world.story.turn_to(None);
         }
         self.world.via = None;
@@ -161,6 +162,7 @@ impl Lives<'_> {
                 }
             }
             Request::Delete => self.delete(life).await,
+            Request::RemoveSet => self.remove_set(other).await,
         }
         life
     }

@@ -8,8 +8,9 @@ use knot_backups::{
     volumes::{Error, Reader, catalogue, gaps, newer_work},
 };
 use knot_core::{
-    id::Id,
-    model::{Ownership, SnapshotRef, Source, Space, Template, User},
+    id::{Id, ServerId},
+    model::{Ownership, SnapshotRef, Source, Space, Template, User, Volume},
+    replica::Batch,
 };
 use knot_facts::{
     aside::{self, Aside},
@@ -20,7 +21,7 @@ use knot_records::{BackupReason, Snapshot, SpaceBackups};
 use super::MAX_ATTEMPTS;
 use crate::{
     agent::busy::BUSY_FILE,
-    oracle::{Files, STORE},
+    oracle::{Files, STORE, read_files},
     story::NAMES,
     world::World,
 };
@@ -174,6 +175,26 @@ impl World {
     /// Returns the files that the space has set aside, newest first.
     pub(crate) fn sets(&self) -> Vec<Aside> {
         aside::of(self.replica(), &self.doc())
+    }
+
+    /// Returns the files of a disk on a server.
+    pub(crate) fn files_on(&self, server: ServerId, disk: &str) -> Files {
+        read_files(&self.engines[self.number(server)].disk.join(disk))
+    }
+
+    /// Gives up the volumes of a set.
+    pub(crate) async fn remove_set(&self, files: &Aside) {
+        self.story.add(format_args!("the user removes the set {:.12}", files.set.id));
+        let mut batch = Batch::new(self.author());
+        for disk in &files.disks {
+            let (name, given_up) = (disk.name.clone(), self.files_on(files.server, &disk.name));
+            self.oracle.lock().given_up(&given_up);
+            batch.edit(disk.volume.as_ref().unwrap().id(), move |edit| {
+                edit.insert(Volume::discard, &name);
+                Ok(())
+            });
+        }
+        self.replica().commit(batch).await.unwrap();
     }
 
     /// Asks for the first disk of a set in one volume, at the next start.
