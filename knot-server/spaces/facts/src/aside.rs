@@ -3,6 +3,8 @@
 //! The records of volumes say which disks exist, and an [`AsideRecord`] says which belong together. So a disk without an
 //! entry there, as from an earlier release, is listed too. Previous changes are not listed: users browse them.
 
+pub mod archives;
+
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use knot_backups::volumes::lineage;
@@ -14,7 +16,7 @@ use knot_core::{
 use knot_engine::HomeDirectory;
 use knot_records::{AsideReason, AsideRecord, AsideSet, VolumeStatus};
 
-use crate::{indexes::volumes_of, stored::Stored, volumes::engine_id};
+use crate::{indexes::volumes_of, migrations::queues, stored::Stored, volumes::engine_id};
 
 /// The repository in a [reference](Disk::reference) to a disk. No real one has this name.
 const REPOSITORY: &str = "aside";
@@ -118,16 +120,8 @@ pub fn removal_of_home(server: ServerId, name: &str) -> String {
 
 /// Returns the sets of a space on all members, newest first. It leaves out what users have removed.
 pub fn of(replica: &Replica, space: &Doc<Space>) -> Vec<Aside> {
-    let mut records = Vec::new();
-    for (age, id) in lineage::ids(replica, space.id()).enumerate() {
-        let all = replica.all_records::<AsideRecord>(AsideRecord::subject(id)).into_iter();
-        records.extend(all.map(|(server, record)| Recorded { age, server, record }));
-    }
-    let (disks, mut sets) = (disks(replica, space, &records), Vec::<Aside>::new());
-    for (server, disk) in &disks {
-        let server = *server;
-        let known = recorded_set(&records, server, disk).cloned();
-        let mut set = known.unwrap_or_else(|| unknown_set(space, &records, &disks, server, disk));
+    let mut sets = Vec::<Aside>::new();
+    for Entry { server, mut set, disk, .. } in entries(replica, space) {
         let mut copies = space.other_copies().filter(|(on, _)| *on == server);
         if let Some((_, copy)) = copies.find(|(_, copy)| disk.is_named_after(space.id(), *copy)) {
             set.id = id_of_copy(space.id(), server, copy);
@@ -136,18 +130,47 @@ pub fn of(replica: &Replica, space: &Doc<Space>) -> Vec<Aside> {
             }
         }
         match sets.iter_mut().find(|one| one.set.id == set.id) {
-            Some(known) => known.disks.push(disk.clone()),
-            None => sets.push(Aside { server, set, disks: vec![disk.clone()] }),
+            Some(known) => known.disks.push(disk),
+            None => sets.push(Aside { server, set, disks: vec![disk] }),
         }
     }
     sets.sort_by_key(|one| Reverse(one.set.time));
     sets
 }
 
+/// A disk with its set.
+struct Entry {
+    server: ServerId,
+    /// The id that the space had when the disk was set aside.
+    origin: Id<Space>,
+    set: AsideSet,
+    disk: Disk,
+}
+
+/// Returns all disks that a space does not use, sorted by their trees. A set stays under the id of its time, so an
+/// undelete hands none over.
+fn entries(replica: &Replica, space: &Doc<Space>) -> Vec<Entry> {
+    let mut records = Vec::new();
+    for (age, id) in lineage::ids(replica, space.id()).enumerate() {
+        let all = replica.all_records::<AsideRecord>(AsideRecord::subject(id)).into_iter();
+        records.extend(all.map(|(server, record)| Recorded { age, id, server, record }));
+    }
+    let disks = disks(replica, space, &records);
+    let entry = |(server, disk): &(ServerId, Disk)| {
+        let (origin, set) = match recorded_set(&records, *server, disk) {
+            Some((origin, set)) => (origin, set.clone()),
+            None => unknown_set(replica, space.id(), &records, &disks, *server, disk),
+        };
+        Entry { server: *server, origin, set, disk: disk.clone() }
+    };
+    disks.iter().map(entry).collect()
+}
+
 /// The record of a server under one of the ids of a space.
 struct Recorded {
     /// The number of undeletes since that id.
     age: usize,
+    id: Id<Space>,
     server: ServerId,
     record: AsideRecord,
 }
@@ -195,44 +218,57 @@ fn disks(replica: &Replica, space: &Doc<Space>, records: &[Recorded]) -> Vec<(Se
     all
 }
 
-/// Returns the last set that has got a disk. An unused volume may have moved since.
+/// Returns the last set that has got a disk, with the id of its record. An unused volume may have moved since.
 fn recorded_set<'a>(
     records: &'a [Recorded],
     server: ServerId,
     disk: &Disk,
-) -> Option<&'a AsideSet> {
+) -> Option<(Id<Space>, &'a AsideSet)> {
     let key = disk.key();
     let own = records.iter().filter(|one| disk.is_unused || one.server == server);
-    let sets = own.filter_map(|one| Some((one.age, one.record.set_of(&key)?)));
-    sets.min_by_key(|(age, set)| (*age, Reverse(set.last_used))).map(|(_, set)| set)
+    let sets = own.filter_map(|one| Some((one, one.record.set_of(&key)?)));
+    sets.min_by_key(|(one, set)| (one.age, Reverse(set.last_used))).map(|(one, set)| (one.id, set))
 }
 
-/// Returns the set of a disk that has none in a record. Release 0.4.0 has recorded the term of its last use. Archives of
-/// one term belong together, unless they compete for a tree. Each other disk is a set of its own.
+/// Like [`recorded_set`], for a disk of an earlier release. Archives belong together if they have shared a place in a
+/// [queue](queues), or else the term that release 0.4.0 has recorded, unless they compete for a tree. Each other disk is a
+/// set of its own.
 fn unknown_set(
-    space: &Doc<Space>,
+    replica: &Replica,
+    space: Id<Space>,
     records: &[Recorded],
     disks: &[(ServerId, Disk)],
     server: ServerId,
     disk: &Disk,
-) -> AsideSet {
+) -> (Id<Space>, AsideSet) {
+    if disk.is_unused {
+        let id = id_from(&format!("{space} {}", disk.key()));
+        return (space, AsideSet { id, ..AsideSet::default() });
+    }
+    let own = || records.iter().filter(|one| one.server == server);
     let term_of = |disk: &Disk| {
-        records.iter().filter(|one| one.server == server && !disk.is_unused).find_map(|one| {
+        own().filter(|_| !disk.is_unused).find_map(|one| {
             let (_, term) = one.record.terms.iter().find(|(name, _)| *name == disk.name)?;
-            Some((one.age, *term))
+            Some((one.age, one.id, *term))
         })
     };
+    let used = term_of(disk);
     let has_rival = disks.iter().any(|(on, other)| {
         *on == server
             && other.name != disk.name
             && other.tree() == disk.tree()
-            && term_of(other) == term_of(disk)
+            && term_of(other) == used
     });
-    let space = space.id();
-    let text = match term_of(disk) {
-        Some((age, term)) if !has_rival => format!("{space} {server} {age} {term}"),
-        _ if disk.is_unused => format!("{space} {}", disk.key()),
-        _ => format!("{space} {server} {}", disk.key()),
+    let mut set = queues::find(replica, space, server, &disk.name).unwrap_or_default();
+    let text = match used {
+        _ if !set.disks.is_empty() => Vec::from_iter(set.disks.iter().cloned()).join(" "),
+        Some((age, _, term)) if !has_rival => format!("{age} {term}"),
+        _ => disk.name.clone(),
     };
-    AsideSet { id: id_from(&text), ..AsideSet::default() }
+    set.id = id_from(&format!("{space} {server} {text}"));
+    if set.disks.is_empty() {
+        set.last_used.term = used.map_or(0, |(.., term)| term);
+    }
+    let left = own().find(|one| one.record.left.contains(&disk.name)).map(|one| one.id);
+    (left.or(used.map(|(_, id, _)| id)).unwrap_or(space), set)
 }

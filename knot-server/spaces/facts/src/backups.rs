@@ -1,6 +1,5 @@
 //! Tells which spaces are backed up, where their copies are, and which backups are due.
 
-pub mod archive_sets;
 mod archives;
 pub mod backlog;
 pub mod coverage;
@@ -20,7 +19,7 @@ mod troubles;
 
 pub(crate) use self::last::{has_broken_move, of_broken_move};
 pub use self::{
-    archives::{awaited_homes, only_holders},
+    archives::{archives_kept_on, awaited_homes, only_holders, sets_kept_on},
     coverage::{Coverage, NotCovered},
     last::last_backup,
     members::{has_other_keeper, is_single, may_keep, set_draining, set_retiring},

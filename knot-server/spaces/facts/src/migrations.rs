@@ -5,3 +5,4 @@ pub mod guests;
 pub mod makers;
 pub mod notices;
 pub mod owners;
+pub(crate) mod queues;

@@ -70,7 +70,7 @@ pub fn lacks_backup(replica: &Replica, space: Id<Space>) -> bool {
         && template_of(replica, &doc).is_none_or(|template| has_files(replica, &doc, &template))
         && Facts::read(&Coverage::read(replica), space, me).is_none_or(|facts| {
             facts.has_unsaved_files()
-                || !facts.record.queued.is_empty()
+                || facts.archives.is_some()
                 || unread(&facts).is_some()
                 || last(&facts).is_some_and(|one| !is_at_hand(replica, one))
         })

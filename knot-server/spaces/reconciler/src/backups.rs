@@ -14,7 +14,6 @@ mod audit;
 mod check;
 mod choice;
 mod commands;
-mod earlier;
 mod edits;
 mod healing;
 mod job;
@@ -38,7 +37,7 @@ mod turn;
 mod upkeep;
 
 pub(crate) use self::{
-    archives::{queue_archives, queue_earlier_archives},
+    archives::{close_earlier_sets, close_sets},
     edits::note_edit,
     read_back::read_back_now,
     record::inherit_failures,

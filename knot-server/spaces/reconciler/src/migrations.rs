@@ -1,7 +1,6 @@
 //! Reads what earlier releases have left on a home: archives, records of volumes, and the recipes of Compose spaces.
 
 pub(crate) mod archives;
-pub(crate) mod origins;
 pub(crate) mod services;
 pub(crate) mod volumes;
 

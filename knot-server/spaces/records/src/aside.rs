@@ -11,6 +11,8 @@ use knot_core::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::Snapshot;
+
 string_enum! {
     /// The event that has set files aside.
     pub enum AsideReason {
@@ -55,6 +57,40 @@ pub struct AsideSet {
     pub disks: BTreeSet<String>,
     /// The last backup of these archives. It may be gone.
     pub saved: Option<SnapshotRef>,
+    /// The state of that backup; `None` while the set is open, because a program may still write to its archives.
+    pub saving: Option<Saving>,
+}
+
+impl AsideSet {
+    /// Returns whether the set is closed, and has a disk that its last backup lacks.
+    pub fn is_due(&self) -> bool {
+        self.saving.as_ref().is_some_and(|saving| !self.disks.is_subset(&saving.done))
+    }
+
+    /// Makes a snapshot the last backup of a closed set.
+    pub fn link(&mut self, backup: Option<&Snapshot>) {
+        let Some(saving) = &mut self.saving else { return };
+        self.saved = backup.map(|one| one.reference.clone());
+        saving.time = backup.map(|one| one.time);
+        saving.is_newer =
+            backup.filter(|one| one.compared || one.newer_work).map(|one| one.newer_work);
+    }
+}
+
+/// The state of the backup of a set's archives.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Saving {
+    /// The user whom the backup names as its owner. It stays when the space changes hands.
+    pub owner: Option<Id<User>>,
+    /// The archives that need no further backup. Only the loss of the last one empties this, and retention does not.
+    pub done: BTreeSet<String>,
+    /// The time of the last backup. Its repetition after a loss keeps that.
+    pub time: Option<Timestamp>,
+    /// Whether the last backup has [newer work](Snapshot::newer_work); `None` if it was not compared.
+    pub is_newer: Option<bool>,
+    /// Whether the last backup has found none of the archives on the engine of the space's template.
+    pub found_no_files: bool,
 }
 
 /// One server's record of what it has set aside under one id of a space. It can name volumes that are gone.
@@ -65,15 +101,15 @@ pub struct AsideRecord {
     pub sets: Vec<AsideSet>,
     /// The archived home directories that exist. Volumes have records of their own.
     pub homes: BTreeSet<String>,
-    /// The name of each archive and the term of its last use, oldest first. Releases up to 0.3 do not record them.
+    /// The name of each archive and the term of its last use, oldest first. Only release 0.4.0 records them.
     pub terms: Vec<(String, u64)>,
-    /// The archives with the last files that a deleted space had here.
+    /// The archives with the last files that a deleted space had here. Only release 0.4.0 records them.
     pub left: BTreeSet<String>,
 }
 
 impl AsideRecord {
     /// The kind of the subjects of these records. No document has this kind.
-    const KIND: Kind = Kind::new("archive-origins");
+    pub const KIND: Kind = Kind::new("archive-origins");
 
     /// Returns the subject of the records about a space.
     pub fn subject(space: Id<Space>) -> DocId {
@@ -87,9 +123,10 @@ impl AsideRecord {
 
     /// Adds a set, or its disks to the set with the same id. They leave all other sets.
     pub fn add(&mut self, set: AsideSet) {
-        for disk in &set.disks {
-            self.forget(disk);
+        for other in self.sets.iter_mut().filter(|other| other.id != set.id) {
+            other.disks.retain(|disk| !set.disks.contains(disk));
         }
+        self.sets.retain(|other| !other.disks.is_empty());
         match self.sets.iter_mut().find(|one| one.id == set.id) {
             Some(known) => known.disks.extend(set.disks),
             None => self.sets.push(set),

@@ -134,10 +134,9 @@ pub struct SpaceBackups {
     pub served: u64,
     /// The last generation whose files were backed up after it had ended. Each of the `edits` resets it.
     pub ended: Generation,
-    /// The names of the archived volumes and home directories that are backed up or queued.
+    /// The archives that releases up to 0.4 have backed up or queued. Those cannot read a record without this field.
     pub archives: Vec<String>,
-    /// The archives that wait for their backup: the generation that used them together, and their
-    /// names.
+    /// The queue of those releases: the generation that has used archives together, and their names.
     pub queued: Vec<(Generation, Vec<String>)>,
     /// The start of the last backup that reached its end, even if it found no volume.
     pub checked: Timestamp,
@@ -163,9 +162,6 @@ pub struct SpaceBackups {
     /// Whether the last backup found no volume, and so wrote no snapshot.
     #[serde(default, skip_serializing_if = "is_default")]
     pub found_no_files: bool,
-    /// The last entry of `queued` that had [newer work](Snapshot::newer_work), in case its keeper loses it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub newer_archives: Option<(Generation, Vec<String>)>,
     /// The room that a backup has lacked on a keeper, until one fits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortage: Option<Shortage>,

@@ -17,7 +17,7 @@ mod systems;
 mod volume;
 mod workspace;
 
-pub use aside::{AsideReason, AsideRecord, AsideSet};
+pub use aside::{AsideReason, AsideRecord, AsideSet, Saving};
 pub use audience::Audience;
 pub use backups::{
     BackupCommands, BackupFailure, BackupProgress, BackupReason, Shortage, Snapshot, SnapshotGaps,

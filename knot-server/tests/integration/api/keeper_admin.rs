@@ -17,7 +17,7 @@ use knot_facts::{
     backups::{Coverage, due::Facts, members, standing},
     image_stock::{Held, Item, Needed, Role},
 };
-use knot_records::{KeeperStatus, Snapshot, SpaceBackups, SpaceStatus};
+use knot_records::{AsideRecord, KeeperStatus, Snapshot, SpaceBackups, SpaceStatus};
 use knot_server_monitoring::health::{
     Contact, Finding, Overview, SetUp, TURN_ON_KEEPERS,
     keepers::{
@@ -300,9 +300,13 @@ async fn a_leaving_server_names_the_archives_that_it_has_yet_to_back_up() {
     let record = SpaceBackups { queued, ..SpaceBackups::default() };
     old_home.publish_status(&scene.space, SpaceStatus::default()).await;
     old_home.replica.publish_record(subject, &record).await.unwrap();
+    // The archive has no set, because an earlier release has queued it.
+    let aside = AsideRecord { homes: ["archive".to_owned()].into(), ..AsideRecord::default() };
+    let subject = AsideRecord::subject(scene.space.parse().unwrap());
+    old_home.replica.publish_record(subject, &aside).await.unwrap();
     let coverage = Coverage::read(replica);
     let facts = || Facts::read(&coverage, scene.space.parse().unwrap(), beta);
-    wait_until(replica, || facts().is_some_and(|facts| facts.record == record)).await;
+    wait_until(replica, || facts().is_some_and(|facts| facts.archives.is_some())).await;
 
     // The present home can keep them.
     let archives = BTreeSet::from(["root/dev (archived files)".to_owned()]);

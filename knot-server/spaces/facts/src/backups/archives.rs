@@ -1,37 +1,62 @@
-//! Finds the archives that have no backup. A restore or a recovery has set their files aside.
+//! Finds the archives that have no backup, or have it on a certain keeper.
 
 use std::collections::BTreeSet;
 
-use knot_backups::volumes::{lineage, newer_work};
+use knot_backups::{
+    keepers::keeper_of,
+    volumes::{catalogue, lineage, newer_work},
+};
 use knot_core::{
     id::{Id, ServerId},
-    model::{ObservedState, Placement, Space, Volume},
+    model::{ObservedState, Placement, SnapshotRef, Space, Volume},
     replica::{Doc, Replica},
 };
-use knot_records::{SpaceBackups, SpaceStatus, VolumeStatus};
+use knot_records::{SpaceStatus, VolumeStatus};
 
 use super::{coverage::Coverage, due::Facts, members::document, retries::Retries};
-use crate::{indexes::volumes_of, servers::is_removed, volumes::engine_id};
+use crate::{
+    aside::archives::{self, Archives},
+    indexes::volumes_of,
+    servers::is_removed,
+    volumes::engine_id,
+};
 
-/// Returns the servers that have the only copy of an archive of a space. An undeleted space can have such archives
-/// although none is queued.
+/// Returns the servers that have the only copy of an archive of a space.
 pub fn only_holders(replica: &Replica, space: Id<Space>) -> BTreeSet<ServerId> {
-    let (mut holders, mut saved) = (BTreeSet::<ServerId>::new(), BTreeSet::<String>::new());
-    for id in lineage::ids(replica, space) {
-        for (server, record) in replica.all_records::<SpaceBackups>(SpaceBackups::subject(id)) {
-            let is_saved = |name: &String| record.queued.iter().all(|(_, set)| !set.contains(name));
-            saved.extend(record.archives.iter().filter(|name| is_saved(name)).cloned());
-            holders.extend((id == space && !record.queued.is_empty()).then_some(server));
-        }
-    }
-    for volume in volumes_of(replica, space).into_iter().filter(|volume| !volume.cache) {
-        for (server, status) in replica.all_records::<VolumeStatus>(volume.id()) {
-            if status.archived.difference(&volume.discard).any(|name| !saved.contains(name)) {
-                holders.insert(server);
-            }
-        }
-    }
-    holders
+    let is_unsaved = |Archives { set, .. }: &Archives| {
+        set.is_due() || set.saving.as_ref().is_none_or(|saving| saving.found_no_files)
+    };
+    all(replica, space).into_iter().filter(is_unsaved).map(|one| one.server).collect()
+}
+
+/// Returns the archives of a space whose backup is listed, and lies on a keeper.
+pub fn sets_kept_on(replica: &Replica, space: Id<Space>, keeper: ServerId) -> Vec<Archives> {
+    let is_there = |saved: &SnapshotRef| {
+        keeper_of(saved) == Some(keeper)
+            && catalogue::of_space(replica, space).iter().any(|one| one.reference == *saved)
+    };
+    let mut sets = all(replica, space);
+    sets.retain(|one| one.set.saved.as_ref().is_some_and(is_there));
+    sets
+}
+
+/// Returns the members that can repeat the backups of [those archives](sets_kept_on), each with its facts.
+pub fn archives_kept_on(
+    coverage: &Coverage<'_>,
+    space: Id<Space>,
+    keeper: ServerId,
+) -> Vec<(ServerId, Facts)> {
+    let sets = sets_kept_on(coverage.replica, space, keeper).into_iter();
+    BTreeSet::from_iter(sets.map(|one| one.server))
+        .into_iter()
+        .filter_map(|writer| Some((writer, Facts::read(coverage, space, writer)?)))
+        .filter(|(_, facts)| facts.status.state != ObservedState::Gone)
+        .collect()
+}
+
+fn all(replica: &Replica, space: Id<Space>) -> Vec<Archives> {
+    let space = replica.get(space).or_else(|| replica.deleted(space));
+    space.map(|space| archives::all(replica, &space)).unwrap_or_default()
 }
 
 /// Returns the members whose files a recovery or an undelete has replaced, and that have yet to back them up. Only that
@@ -45,7 +70,7 @@ pub fn awaited_homes(replica: &Replica, space: Id<Space>) -> BTreeSet<ServerId> 
             let Some(facts) = Facts::read(&coverage, id, server) else { continue };
             let used = Placement { term, server };
             let is_awaited = match facts.space.recovery_after(used) {
-                Some(_) => !facts.record.queued.is_empty() || must_archive(replica, &facts, server),
+                Some(_) => facts.archives.is_some() || must_archive(replica, &facts, server),
                 None => newer_work::replacement(replica, id, used).is_some(),
             };
             homes.extend(is_awaited.then_some(server));
@@ -75,7 +100,7 @@ pub(super) fn unsaved_archives(coverage: &Coverage<'_>, space: Id<Space>) -> Opt
         let cause = failure?.cause;
         let (member, facts) =
             (coverage.replica.get(document(server))?, Facts::read(coverage, space, server)?);
-        let (last, _) = facts.record.queued.first()?;
+        let last = facts.archives.as_ref()?.set.last_used;
         let is_lasting = facts.is_lasting(failures, shortage.as_ref());
         if !is_lasting || facts.status.state == ObservedState::Gone {
             return None;

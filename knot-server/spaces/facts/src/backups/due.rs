@@ -18,6 +18,7 @@ use knot_core::{
 use knot_records::{BackupFailure, BackupReason, Shortage, Snapshot, SpaceBackups, SpaceStatus};
 
 use super::{coverage::Coverage, retries::Retries};
+use crate::aside::archives::{self, Archives};
 
 /// The default time between scheduled backups of a running space.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -73,7 +74,9 @@ pub struct Facts {
     pub status: SpaceStatus,
     /// The server's record of the space's backups.
     pub record: SpaceBackups,
-    /// The server's failures with the archives that the record has queued.
+    /// The archives that the server must back up next.
+    pub archives: Option<Archives>,
+    /// The server's failures with archives, as long as any are due.
     pub of_archives: Retries,
     pub(crate) is_home: bool,
     /// Whether the space is deleted.
@@ -93,7 +96,8 @@ impl Facts {
         let template = (*coverage.template(&space).ok()?).clone();
         let record: SpaceBackups =
             replica.record(SpaceBackups::subject(id), server).unwrap_or_default();
-        let of_archives = replica.record(Retries::subject(id), server).unwrap_or_default();
+        let archives = archives::due(replica, &space, server, &record);
+        let failures = archives.as_ref().and_then(|_| replica.record(Retries::subject(id), server));
         let request = space.backup_request;
         let is_requested = request > record.served && request > catalogue::served(replica, id);
         let (space, is_deleted) = ((*space).clone(), replica.tombstone(id).is_some());
@@ -104,7 +108,8 @@ impl Facts {
             template,
             status,
             record,
-            of_archives,
+            archives,
+            of_archives: failures.unwrap_or_default(),
             is_home,
             is_deleted,
             is_requested,
@@ -145,7 +150,7 @@ impl Facts {
             ObservedState::Deleting => Some((since, BackupReason::Deleted)),
             _ => Some((since, BackupReason::Stopped)),
         };
-        let archived = record.queued.first().map(|_| (since, BackupReason::Archived));
+        let archived = self.archives.as_ref().map(|_| (since, BackupReason::Archived));
         // A deletion does not wait because of a failure that came before it.
         let is_new_deletion = |last| self.is_deleted && last < status.since && status.since <= now;
         let retry = |reason: BackupReason| {
@@ -259,7 +264,7 @@ impl Facts {
 
     /// Returns what the space needs from this server's keeper; `None` if it needs no keeper.
     pub fn need(&self) -> Option<Need> {
-        let has_archives = !self.record.queued.is_empty();
+        let has_archives = self.archives.is_some();
         match self.status.state {
             ObservedState::Gone => None,
             _ if self.is_home && self.is_requested => Some(Need::Copy),

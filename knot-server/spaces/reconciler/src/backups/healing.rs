@@ -1,7 +1,7 @@
 //! Gives each space of this server a keeper, and replaces keepers that fail.
 //!
-//! This only records the choice, and queues the archives whose backup is on a draining keeper. `due` then finds that
-//! the keeper lacks a copy. If the cluster has a store, the keeper holds only the space's images.
+//! This only records the choice, and that the archives whose backup is on a draining keeper need another one. `due` then
+//! finds that the keeper lacks a copy. If the cluster has a store, the keeper holds only the space's images.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,27 +11,30 @@ use std::{
 use knot_backups::keepers::{self, keeper_of};
 use knot_core::{
     id::{Id, ServerId},
-    model::{BackupSettings, KeeperSettings, ObservedState, Server, Space, Template},
+    model::{
+        BackupSettings, KeeperSettings, ObservedState, Server, SnapshotRef, Space, Template, Volume,
+    },
     replica::{Changed, Doc},
     schema::Entity as _,
 };
 use knot_facts::{
     backups::{
         Retries,
-        archive_sets::ArchiveSet,
         coverage::Coverage,
         due::{Facts, Need},
         members::{Member, document, share_engine},
+        sets_kept_on,
     },
     failure::Failure,
     placement::roll_call,
     servers::is_stalled_keeper,
 };
-use knot_records::SpaceBackups;
+use knot_records::{AsideRecord, SpaceBackups};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    archives,
     choice::{Candidate, Contact, choose, choose_or_home},
     record::{self, Event},
     room,
@@ -78,7 +81,8 @@ pub(super) fn is_setting(changed: Changed) -> bool {
 async fn follow(context: &Context) {
     let replica = &context.replica;
     let changes = replica.watch_where(|changed| {
-        let kinds = [Space::KIND, SpaceBackups::KIND, Retries::KIND];
+        let kinds =
+            [Space::KIND, SpaceBackups::KIND, Retries::KIND, AsideRecord::KIND, Volume::KIND];
         is_setting(changed) || kinds.contains(&changed.subject().kind)
     });
     let mut changes = changes.ignoring(&Space::REMARKS);
@@ -90,7 +94,7 @@ async fn follow(context: &Context) {
             if is_setting(changed) {
                 known = None;
             } else {
-                spaces.insert(Id::from_uuid(changed.subject().uuid));
+                spaces.extend(archives::affected_by(replica, changed.subject()));
             }
         }
         let peers = peers(context, silent.as_deref().unwrap_or_default());
@@ -165,17 +169,13 @@ fn peers(context: &Context, silent: &[ServerId]) -> Vec<Peer> {
     peers
 }
 
-/// Returns the draining keepers that have a backup of this server's archives, unless those are queued again.
-fn leaving(context: &Context, facts: &Facts, peers: &[Peer]) -> BTreeSet<ServerId> {
-    let draining = peers.iter().filter(|peer| peer.member.is_draining).map(|peer| peer.member.id);
-    let mut keepers = BTreeSet::from_iter(draining);
-    keepers.retain(|keeper| {
-        facts.status.state != ObservedState::Gone
-            && ArchiveSet::all(&context.replica, facts.id, context.me).iter().any(|set| {
-                set.keeper() == Some(*keeper) && !facts.record.queued.contains(&set.entry)
-            })
-    });
-    keepers
+/// Returns the backups of this server's archives that lie on draining keepers, unless their repetition is due.
+fn leaving(context: &Context, facts: &Facts, peers: &[Peer]) -> BTreeSet<SnapshotRef> {
+    let is_open = facts.status.state != ObservedState::Gone;
+    let draining = peers.iter().filter(|peer| is_open && peer.member.is_draining);
+    let sets = draining.flat_map(|peer| sets_kept_on(&context.replica, facts.id, peer.member.id));
+    let own = sets.filter(|one| one.server == context.me && !one.set.is_due());
+    own.filter_map(|one| one.set.saved).collect()
 }
 
 /// Returns what a space needs from its keeper. An earlier home needs one again if its archives must leave theirs.
@@ -224,12 +224,12 @@ async fn assign(context: &Context, facts: &Facts, peers: &[Peer]) -> Result<(), 
         record::write(context, *space, Event::KeeperChosen { keeper, away }).await?;
     }
     // Only with another keeper, or the archives would go to the same one again and again.
-    let mut keepers = leaving(context, facts, peers);
-    keepers.retain(|old| keeper.is_some_and(|new| new != *old));
-    if keepers.is_empty() {
+    let mut backups = leaving(context, facts, peers);
+    backups.retain(|old| keeper.is_some() && keeper_of(old) != keeper);
+    if backups.is_empty() {
         return Ok(());
     }
-    record::write(context, *space, Event::KeepersLeaving(keepers)).await
+    record::write(context, *space, Event::Leaving(backups)).await
 }
 
 /// Returns the present and earlier keepers of a space that do not answer.

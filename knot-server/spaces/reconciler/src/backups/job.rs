@@ -17,15 +17,15 @@ use knot_core::{
     model::{Placement, Source, Space},
 };
 use knot_facts::{
+    aside::archives::Archives,
     backups::{
-        archive_sets::{ArchiveSet, last_owner},
         coverage::Coverage,
         due::{Facts, Job, last_use},
     },
     failure::Failure,
 };
 use knot_records::{
-    BackupCommands, BackupProgress, BackupReason, ServicePhase, Snapshot, SnapshotGaps,
+    BackupCommands, BackupProgress, BackupReason, Saving, ServicePhase, Snapshot, SnapshotGaps,
     SpaceBackups, SpaceStatus,
 };
 use tokio::time::{sleep, timeout};
@@ -166,8 +166,8 @@ impl Backup<'_> {
         };
         if let Some(one) = snapshot.as_mut().filter(|_| !is_interrupted) {
             // The snapshot for the comparison may be gone by the time of a repetition.
-            let is_newer = match self.archive_set().and_then(|set| set.backup) {
-                Some(earlier) => Some(earlier.newer_work).filter(|is| *is || earlier.compared),
+            let is_newer = match self.repeated() {
+                Some(earlier) => earlier.is_newer,
                 None => left_behind::is_newer(self.context, self.facts, one).await,
             };
             (one.newer_work, one.compared) = (is_newer == Some(true), is_newer.is_some());
@@ -188,17 +188,11 @@ impl Backup<'_> {
             .then(|| std::mem::take(&mut *self.tally.listings.lock()));
         let added = snapshot.as_ref().map_or(0, |snapshot| snapshot.added);
         let has_arrived = snapshot.is_some() && cause.is_none();
-        if let (Some(one), Some((_, names))) = (&snapshot, self.facts.record.queued.first())
-            && has_arrived
-            && reason == BackupReason::Archived
-        {
-            files::origins::note_backup(self.context, space, names, &one.reference).await?;
-        }
         let attempt = Attempt {
             reason,
             began: self.began,
             request: self.facts.space.backup_request,
-            archives: self.facts.record.queued.first().cloned(),
+            archives: self.archives().map(|one| one.set.clone()),
             ended: (!self.is_live()).then(|| last_use(&self.facts.status)),
             edits: self.facts.record.edits,
             volumes: Some(volumes),
@@ -256,11 +250,13 @@ impl Backup<'_> {
     }
 
     /// Returns the archives that this backup reads.
-    fn archive_set(&self) -> Option<ArchiveSet> {
-        let Self { context, facts, reason, .. } = self;
-        let entry = facts.record.queued.first().filter(|_| *reason == BackupReason::Archived)?;
-        let all = ArchiveSet::all(&context.replica, facts.id, context.me);
-        all.into_iter().find(|set| set.entry == *entry)
+    fn archives(&self) -> Option<&Archives> {
+        self.facts.archives.as_ref().filter(|_| self.reason == BackupReason::Archived)
+    }
+
+    /// Returns what is known of the backup of archives that this one repeats after its loss.
+    fn repeated(&self) -> Option<&Saving> {
+        self.archives()?.set.saving.as_ref().filter(|one| one.time.is_some() && one.done.is_empty())
     }
 
     /// Returns whether programs are using the files.
@@ -304,11 +300,10 @@ impl Backup<'_> {
     /// Stores the files in the repository. Returns `None` if the space has no tree, or if the job must wait.
     async fn read(&self, writer: Writer, faults: &mut Faults) -> Result<Option<Stored>, Failure> {
         let Self { context, facts, turn, tally, .. } = self;
-        let (files, lost) =
-            match facts.record.queued.first().filter(|_| self.reason == BackupReason::Archived) {
-                Some((_, names)) => (archives::open(context, facts.id, names).await?, Vec::new()),
-                None => files::open_remaining(context, facts.id).await?,
-            };
+        let (files, lost) = match self.archives() {
+            Some(one) => (archives::open(context, facts.id, &one.set.disks).await?, Vec::new()),
+            None => files::open_remaining(context, facts.id).await?,
+        };
         if files.instance.is_some() && !self.is_live() {
             return Err(Failure("the space was started before its backup".to_owned()));
         }
@@ -360,23 +355,20 @@ impl Backup<'_> {
         gaps.changing_files = !doubts.is_empty();
         gaps.failed_command.get_or_insert(false);
         problems.extend(doubts.iter().map(|doubt| files::shorten(doubt)));
-        let (generation, files_of) = match (reason, facts.record.queued.first()) {
-            (BackupReason::Archived, Some((last, _))) => {
-                (*last, Placement { term: last.term, server: self.context.me })
-            }
-            _ => (last_use(&facts.status), facts.space.volumes_reset_at),
+        let (generation, files_of) = match self.archives().map(|one| one.set.last_used) {
+            Some(last) => (last, Placement { term: last.term, server: self.context.me }),
+            None => (last_use(&facts.status), facts.space.volumes_reset_at),
         };
-        let ArchiveSet { owner, backup: earlier, .. } = self.archive_set().unwrap_or_default();
-        let owner = Some(match reason {
-            BackupReason::Archived => owner.unwrap_or_else(|| last_owner(facts)),
-            _ => facts.space.owner(),
+        let of_archives = self.archives().and_then(|Archives { origin, set, .. }| {
+            set.saving.as_ref()?.owner.or_else(|| archives::last_owner(self.context, *origin))
         });
+        let owner = Some(of_archives.unwrap_or_else(|| facts.space.owner()));
         let guests = match self.may_have_old_files() {
             true => BTreeMap::new(),
             false => knot_facts::guests::entitled(&self.context.replica, facts.id, &facts.space),
         };
         // A repeated backup of archives has the same moment, and so takes the place of the earlier one.
-        let time = earlier.map_or(time, |earlier| earlier.time);
+        let time = self.repeated().and_then(|earlier| earlier.time).unwrap_or(time);
         let good = facts
             .record
             .snapshots

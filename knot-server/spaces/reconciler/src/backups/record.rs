@@ -1,7 +1,7 @@
 //! This server's record about the backups of a space, and its only writer.
 //!
 //! Other modules report what has happened as an [`Event`]. The pure function [`apply`] decides what that means for
-//! the record. Several tasks report events, so a write takes a lock.
+//! the record, and [`sets`] for the sets of archives. Several tasks report events, so a write takes a lock.
 
 mod apply;
 mod event;
@@ -9,21 +9,17 @@ mod sets;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
+use knot_backups::volumes::lineage;
 use knot_core::{id::Id, model::Space, replica::UnreadableRecord};
-use knot_facts::{
-    backups::{
-        Coverage, Retries,
-        archive_sets::{ArchiveSet, last_owner},
-        due::Facts,
-    },
-    failure::Failure,
-};
+use knot_facts::{backups::Retries, failure::Failure};
 use knot_records::SpaceBackups;
 use tokio::sync::MutexGuard;
 
 use self::apply::apply;
 pub(super) use self::event::{Attempt, Event};
-use crate::context::Context;
+use crate::{context::Context, files::origins};
 
 pub(super) fn read(context: &Context, space: Id<Space>) -> SpaceBackups {
     context.replica.record(SpaceBackups::subject(space), context.me).unwrap_or_default()
@@ -71,30 +67,34 @@ impl Locked<'_> {
     }
 
     pub(super) async fn write(self, event: Event) -> Result<(), Failure> {
-        let replica = &self.context.replica;
-        let subject = Retries::subject(self.space);
-        let before: Retries = replica.record(subject, self.context.me).unwrap_or_default();
-        let mut of_archives = before.clone();
-        let (space, me) = (self.space, self.context.me);
-        let owner = || Facts::read(&Coverage::read(replica), space, me).as_ref().map(last_owner);
-        let known = ArchiveSet::all(replica, space, me);
-        let (mut record, mut archives) = (self.record.clone(), known.clone());
-        sets::align(&mut archives, &record, owner);
-        sets::follow(&mut archives, &mut record, &event);
-        if let Event::ArchivesInherited(set) = &event {
-            archives.push(ArchiveSet::clone(set));
+        let (context, space) = (self.context, self.space);
+        let (replica, subject) = (&context.replica, Retries::subject(space));
+        // A set learns of a loss before the record, and of a backup after it. So a crash leaves the set due.
+        if let Event::Lost(gone) | Event::Damaged(gone) | Event::Leaving(gone) = &event {
+            for id in BTreeSet::from([space, lineage::last_id(replica, space)]) {
+                origins::change_sets(context, id, |_, set| sets::note_loss(set, gone)).await?;
+            }
         }
-        let record = apply(record, &mut of_archives, event, replica.now());
-        sets::align(&mut archives, &record, owner);
-        // First, because the scheduler watches only the last record.
+        let saved = match &event {
+            Event::Attempted(one) if one.failure.is_none() => {
+                one.archives.clone().map(|read| (read, one.snapshot.clone()))
+            }
+            _ => None,
+        };
+        let before: Retries = replica.record(subject, context.me).unwrap_or_default();
+        let mut of_archives = before.clone();
+        let record = apply(self.record.clone(), &mut of_archives, event, replica.now());
+        // First, because the scheduler does not watch this record.
         if of_archives != before {
             replica.publish_record(subject, &of_archives).await?;
         }
-        if archives != known {
-            replica.publish_record(ArchiveSet::subject(space), &archives).await?;
-        }
         if record != self.record {
-            replica.publish_record(SpaceBackups::subject(self.space), &record).await?;
+            replica.publish_record(SpaceBackups::subject(space), &record).await?;
+        }
+        if let Some((read, snapshot)) = &saved {
+            let snapshot = snapshot.as_ref();
+            origins::change_sets(context, space, |_, set| sets::note_backup(set, read, snapshot))
+                .await?;
         }
         Ok(())
     }

@@ -11,9 +11,9 @@ use std::{
 use knot_backups::volumes::{catalogue, lineage, newer_work};
 use knot_core::{
     clock::Timestamp,
-    id::{DocId, Id},
-    model::{BackupSettings, KeeperSettings, Placement, Server, Space, Template},
-    replica::Changed,
+    id::Id,
+    model::{BackupSettings, KeeperSettings, Placement, Server, Space, Template, Volume},
+    replica::{Changed, Replica},
     schema::Entity as _,
 };
 use knot_engine::Platform;
@@ -27,7 +27,7 @@ use knot_facts::{
     failure::Failure,
     retention,
 };
-use knot_records::{BackupFailure, SpaceBackups};
+use knot_records::{AsideRecord, BackupFailure, SpaceBackups};
 use tokio::{
     task::{self, JoinSet},
     time::{MissedTickBehavior, interval, sleep},
@@ -35,6 +35,7 @@ use tokio::{
 
 use self::entry::{Demand, Entry, Next, Watched};
 use super::{
+    archives,
     check::{self, Ended},
     healing,
     job::is_restarting,
@@ -56,6 +57,8 @@ pub(crate) async fn schedule(context: Arc<Context>) {
     let kinds = [
         Space::KIND,
         SpaceBackups::KIND,
+        AsideRecord::KIND,
+        Volume::KIND,
         Template::KIND,
         BackupSettings::KIND,
         KeeperSettings::KIND,
@@ -72,7 +75,7 @@ pub(crate) async fn schedule(context: Arc<Context>) {
         tokio::select! {
             () = context.stop.cancelled() => return queue.jobs.shutdown().await,
             _ = sweeps.tick() => queue.all_changed = true,
-            changed = changes.next() => queue.note(changed),
+            changed = changes.next() => queue.note(&context.replica, changed),
             Some(ended) = queue.jobs.join_next_with_id() => {
                 queue.end(ended.unwrap_or_else(|error| (error.id(), None)), context.replica.now());
             }
@@ -85,7 +88,7 @@ pub(crate) async fn schedule(context: Arc<Context>) {
             () = sleep(TICK), if !queue.entries.is_empty() => {}
         }
         while let Some(changed) = changes.try_next() {
-            queue.note(changed);
+            queue.note(&context.replica, changed);
         }
         for space in queue.advance(&context) {
             queue.publish(&context, space).await;
@@ -110,7 +113,7 @@ pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Optio
         is_undeleted && failure.is_some_and(|last| last.time >= since)
     };
     if is_handed_on(facts.of_archives.failure.as_ref()) {
-        facts.record.queued.clear();
+        facts.archives = None;
     }
     let used = Placement { term: last_use(&facts.status).term, server: context.me };
     let is_over = replica.has_passed(since, MAX_REMOVAL_DELAY)
@@ -147,11 +150,11 @@ impl Queue {
         self.entries.iter().filter_map(|(space, entry)| Some((*space, entry.watched.as_ref()?)))
     }
 
-    fn note(&mut self, changed: Changed) {
-        let (Changed::Document(DocId { kind, uuid }) | Changed::Record(DocId { kind, uuid })) =
-            changed;
-        match kind {
-            Space::KIND | SpaceBackups::KIND => drop(self.changed.insert(Id::from_uuid(uuid))),
+    fn note(&mut self, replica: &Replica, changed: Changed) {
+        match changed.subject().kind {
+            Space::KIND | SpaceBackups::KIND | AsideRecord::KIND | Volume::KIND => {
+                self.changed.extend(archives::affected_by(replica, changed.subject()));
+            }
             _ => self.all_changed |= matches!(changed, Changed::Document(_)),
         }
     }

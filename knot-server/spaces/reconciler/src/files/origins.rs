@@ -1,17 +1,16 @@
 //! The only writer of this server's [`AsideRecord`]s. A disk gets its entry just before it is set aside, so that no crash
-//! leaves it without an origin. A home directory gets it just afterwards, because the driver chooses its name.
+//! leaves it without an origin.
 
 use std::collections::BTreeSet;
 
-use knot_backups::volumes::lineage;
 use knot_core::{
     id::{Id, ServerId},
-    model::{Ownership, Placement, SnapshotRef, Source, Space},
+    model::{Ownership, Placement, Source, Space},
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, HomeDirectory};
 use knot_facts::{
-    aside,
+    aside::{self, archives::Archives},
     backups::{due::last_use, inheritance::last_holding},
     failure::Failure,
 };
@@ -20,8 +19,6 @@ use uuid::Uuid;
 
 use crate::{context::Context, record};
 
-/// Maximum number of terms in a record. Only those of the last archives are ever looked up.
-const MAX_TERMS: usize = 256;
 /// Maximum number of sets in a record. The disks of further ones are listed without their origin.
 const MAX_SETS: usize = 256;
 
@@ -41,7 +38,6 @@ async fn update(
     if now == before {
         return Ok(());
     }
-    now.terms.drain(..now.terms.len().saturating_sub(MAX_TERMS));
     if now.sets.len() > MAX_SETS {
         let listed = replica.get(space).map(|doc| aside::of(replica, &doc)).unwrap_or_default();
         let is_gone = |set: &AsideSet| listed.iter().all(|one| one.set.id != set.id);
@@ -68,7 +64,7 @@ pub(super) async fn note_set(
         time: Some(context.replica.now()),
         last_used: last_use(&record::read(context, space.id())),
         disks,
-        saved: None,
+        ..AsideSet::default()
     };
     let _guard = context.volumes.lock().await;
     update(context, space.id(), |record| record.add(set)).await
@@ -76,35 +72,17 @@ pub(super) async fn note_set(
 
 /// Records that an archive has the files which a space has last used here. The caller holds [`Context::volumes`].
 pub(super) async fn note(context: &Context, space: Id<Space>, name: &str) -> Result<(), EditError> {
-    let term = last_use(&record::read(context, space)).term;
-    let set = last_files(context, space, name, None);
+    let Some(set) = last_files(context, space, name, None) else { return Ok(()) };
+    // Then the disk makes way for others, and can have its set already. Otherwise, that exchange has never happened.
+    let is_exchanged = context.replica.get(space).is_some_and(|one| {
+        one.placement.server == context.me && one.volumes_reset_at.term <= set.last_used.term
+    });
     let add = |record: &mut AsideRecord| {
-        add_term(record, name, term);
-        if let Some(set) = set
-            && record.set_of(name).is_none()
-        {
+        if !is_exchanged || record.set_of(name).is_none() {
             record.add(set);
         }
     };
     update(context, space, add).await
-}
-
-/// Records the term of an archive that an undeleted space inherits. The caller holds [`Context::volumes`].
-pub(super) async fn note_term(
-    context: &Context,
-    space: Id<Space>,
-    name: &str,
-    term: u64,
-) -> Result<(), EditError> {
-    update(context, space, |record| add_term(record, name, term)).await
-}
-
-/// The term is 0 while an undeleted space has yet to inherit it.
-fn add_term(record: &mut AsideRecord, name: &str, term: u64) {
-    if term > 0 {
-        record.terms.retain(|(other, _)| other != name);
-        record.terms.push((name.to_owned(), term));
-    }
 }
 
 /// Records that an archive has the last files of a deleted space, under the id that has used them. The caller holds
@@ -115,19 +93,14 @@ pub(super) async fn note_left(
     name: &str,
 ) -> Result<(), EditError> {
     let Some((id, _)) = last_holding(&context.replica, deleted, context.me) else { return Ok(()) };
-    let set = last_files(context, id, name, Some(AsideReason::Deleted));
-    let add = |record: &mut AsideRecord| {
-        if record.left.insert(name.to_owned())
-            && let Some(set) = set
-        {
-            record.add(set);
-        }
+    let Some(set) = last_files(context, id, name, Some(AsideReason::Deleted)) else {
+        return Ok(());
     };
-    update(context, id, add).await
+    update(context, id, |record| record.add(set)).await
 }
 
 /// Returns the set for an archive with files that a space has last used here. Several tasks archive them one by one, so
-/// the id follows from that use and from the volumes that have replaced them.
+/// the id follows from that use.
 fn last_files(
     context: &Context,
     id: Id<Space>,
@@ -136,20 +109,27 @@ fn last_files(
 ) -> Option<AsideSet> {
     let Context { replica, me, .. } = context;
     let space = replica.get(id).or_else(|| replica.deleted(id))?;
-    let status = record::read(context, id);
+    // An undeleted space may have yet to inherit its files.
+    let (_, status) = last_holding(replica, id, *me).unwrap_or_default();
     let last_used = last_use(&status);
     // This server may have missed a gift. So only a run with these files tells whose they are.
     let basis = status.basis.as_ref().filter(|_| status.generation == last_used);
     let ownership = basis.and_then(|basis| basis.ownership.parse::<Ownership>().ok());
     let first = Some(space.ownership).filter(|one| one.term <= 1);
+    let reason = reason.unwrap_or_else(|| why_archived(&space, *me, last_used.term));
+    // A term has only one set of last files, but each of its generations can replace volumes.
+    let event = match reason {
+        AsideReason::Replaced => last_used.to_string(),
+        _ => last_used.term.to_string(),
+    };
     Some(AsideSet {
-        id: aside::id_from(&format!("{id} {me} {last_used} {}", space.volumes_reset_at)),
-        reason: reason.unwrap_or_else(|| why_archived(&space, *me, last_used.term)),
+        id: aside::id_from(&format!("{id} {me} {event}")),
+        reason,
         owner: ownership.or(first).map(|one| one.user),
         time: Some(replica.now()),
         last_used,
         disks: [name.to_owned()].into(),
-        saved: None,
+        ..AsideSet::default()
     })
 }
 
@@ -180,23 +160,34 @@ pub(super) async fn note_use(
     update(context, space, |record| record.forget(name)).await
 }
 
-/// Records the backup that has these archives, if they are all of one set.
-pub(crate) async fn note_backup(
+/// Returns this server's archives of a space, which may be deleted.
+pub(crate) fn archives(context: &Context, space: Id<Space>) -> Vec<Archives> {
+    let Context { replica, me, .. } = context;
+    let space = replica.get(space).or_else(|| replica.deleted(space));
+    let all = space.map(|space| aside::archives::all(replica, &space)).unwrap_or_default();
+    all.into_iter().filter(|one| one.server == *me).collect()
+}
+
+/// Changes the state of the backups of [these archives](archives). `change` gets the origin of each set. The first
+/// change records the set of an earlier release. The caller holds [`Context::volumes`].
+pub(crate) async fn change_sets(
     context: &Context,
     space: Id<Space>,
-    names: &[String],
-    backup: &SnapshotRef,
+    change: impl Fn(Id<Space>, &mut AsideSet),
 ) -> Result<(), EditError> {
-    let _guard = context.volumes.lock().await;
-    for id in Vec::from_iter(lineage::ids(&context.replica, space)) {
-        let link = |record: &mut AsideRecord| {
-            for set in &mut record.sets {
-                if !names.is_empty() && names.iter().all(|name| set.disks.contains(name)) {
-                    set.saved = Some(backup.clone());
-                }
+    for Archives { origin, set: before, .. } in archives(context, space) {
+        let mut set = before.clone();
+        change(origin, &mut set);
+        if set == before {
+            continue;
+        }
+        let store = |record: &mut AsideRecord| {
+            if let Some(known) = record.sets.iter_mut().find(|one| one.id == set.id) {
+                (known.saved, known.saving) = (set.saved.clone(), set.saving.clone());
             }
+            record.add(set);
         };
-        update(context, id, link).await?;
+        update(context, origin, store).await?;
     }
     Ok(())
 }
@@ -235,17 +226,30 @@ pub(crate) async fn archive_home(
     driver: &dyn Driver,
     term: u64,
 ) -> Result<(), Failure> {
-    let before = driver.homes(space.uuid()).await?;
-    driver.archive(space.uuid(), term).await?;
-    for home in driver.homes(space.uuid()).await?.iter().filter(|home| !before.contains(home)) {
-        if let HomeDirectory::Archived(name) = home {
-            // An operator may have deleted an earlier one with this name.
-            forget_home(context, space, name).await?;
-            let guard = context.volumes.lock().await;
-            note(context, space, name).await?;
-            drop(guard);
+    let id = space.uuid();
+    let (before, usual) = (driver.homes(id).await?, HomeDirectory::archive_name(id, term));
+    let is_taken = before.contains(&HomeDirectory::Archived(usual.clone()));
+    if before.contains(&HomeDirectory::Current(id)) && !is_taken {
+        note_new_home(context, space, &usual).await?;
+    }
+    driver.archive(id, term).await?;
+    for home in driver.homes(id).await? {
+        let HomeDirectory::Archived(name) = &home else { continue };
+        // The driver adds a number to a name that is taken.
+        let is_numbered = is_taken && !before.contains(&home);
+        if is_numbered {
+            note_new_home(context, space, name).await?;
+        }
+        if is_numbered || *name == usual {
             note_home(context, space, name).await?;
         }
     }
     Ok(())
+}
+
+async fn note_new_home(context: &Context, space: Id<Space>, name: &str) -> Result<(), EditError> {
+    // An operator may have deleted an earlier one with this name.
+    forget_home(context, space, name).await?;
+    let _guard = context.volumes.lock().await;
+    note(context, space, name).await
 }

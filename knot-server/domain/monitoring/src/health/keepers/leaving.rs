@@ -14,8 +14,8 @@ use knot_core::{
 };
 use knot_facts::{
     backups::{
-        Coverage, SecondCopy, Standing, archive_sets::archives_kept_on, due::Facts,
-        has_other_keeper, kept_on, members::Member, only_holders, second_copy, standing,
+        Coverage, SecondCopy, Standing, archives_kept_on, due::Facts, has_other_keeper, kept_on,
+        members::Member, only_holders, second_copy, standing,
     },
     image_stock::Held,
     servers::is_indirect,
@@ -66,7 +66,7 @@ impl Outstanding {
         let (coverage, members) = (Coverage::read(replica), Member::all(replica));
         for space in replica.list::<Space>() {
             let own = Facts::read(&coverage, space.id(), server);
-            let own = own.filter(|facts| !facts.record.queued.is_empty());
+            let own = own.filter(|facts| facts.archives.is_some());
             let mut holders = Vec::from_iter(own.map(|facts| (server, facts)));
             if mode == Mode::On {
                 holders.extend(archives_kept_on(&coverage, space.id(), server));

@@ -7,7 +7,7 @@ use knot_core::{
     model::{Fill, Server, SnapshotRef, Source, Space, Template},
     replica::{Doc, Replica},
 };
-use knot_records::{BackupReason, Snapshot, SpaceBackups};
+use knot_records::{AsideRecord, BackupReason, Snapshot, SpaceBackups};
 
 use super::{
     pins::{self, Pins, references},
@@ -176,7 +176,10 @@ impl<'a> Retention<'a> {
         let written = &record.snapshots;
         pins.extend(pins::around_recovery(&self.all, written, source(&space.fill), latest));
         // The comparison with a baseline is part of the last backup of the files.
-        let last = written.last().map(|one| one.reason).filter(|_| record.queued.is_empty());
+        let aside = replica.record::<AsideRecord>(AsideRecord::subject(self.id), writer);
+        let mut closed = aside.unwrap_or_default().sets.into_iter().filter_map(|set| set.saving);
+        let is_done = record.queued.is_empty() && closed.all(|saving| !saving.done.is_empty());
+        let last = written.last().map(|one| one.reason).filter(|_| is_done);
         if !matches!(last, Some(BackupReason::Archived | BackupReason::Deleted)) {
             let sources = Vec::from_iter(space.recoveries.values().filter_map(source));
             let baselines = self.all.iter().filter(|one| sources.contains(&&one.reference));

@@ -160,7 +160,7 @@ fn a_store_gets_a_backup_for_a_new_owner() {
 #[test]
 fn archives_and_current_files_wait_only_for_their_own_retries() {
     let mut facts = kept(ObservedState::Running);
-    facts.record.queued.push(Default::default());
+    facts.archives = Some(Default::default());
     let failure = Some(BackupFailure { time: NOW, cause: String::new() });
     facts.of_archives = Retries { failure, failures: 1, shortage: None };
     assert_eq!(facts.automatic(NOW), Some((NOW.plus(FIRST_RETRY), BackupReason::Archived)));

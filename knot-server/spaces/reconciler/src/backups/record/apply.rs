@@ -1,14 +1,9 @@
 //! Computes the record about the backups of a space after an event. This is a pure function.
 
-use std::{collections::BTreeSet, mem::replace};
+use std::collections::BTreeSet;
 
 use knot_backups::volumes::retention::add;
-use knot_core::{
-    clock::Timestamp,
-    generation::Generation,
-    id::ServerId,
-    model::{SnapshotRef, Tree},
-};
+use knot_core::{clock::Timestamp, generation::Generation, id::ServerId, model::SnapshotRef};
 use knot_facts::backups::{
     Retries,
     due::{LASTING_FAILURES, NEVER_CHECKED},
@@ -61,15 +56,8 @@ pub(super) fn apply(
         Event::KeeperChosen { keeper, away } => {
             choose(&mut record, [&mut of_files, of_archives], keeper, away, now);
         }
-        Event::ArchivesListed { all, last, left } => {
-            queue(&mut record, &mut of_files, all, last, left)
-        }
-        Event::ArchivesInherited(set) => {
-            let (last, names) = set.entry;
-            record.archives.retain(|name| !names.contains(name));
-            record.archives.extend(names.iter().cloned());
-            queue_together(&mut record, last, names);
-        }
+        // The failures so far concern files that are archives now.
+        Event::FilesReplaced => (record.checked, of_files) = (NEVER_CHECKED, Retries::default()),
         Event::Inherited(earlier) => return inheritance::inherit(record, &earlier),
         Event::Judged(marks) => {
             for one in &mut record.snapshots {
@@ -82,9 +70,9 @@ pub(super) fn apply(
             }
             record.snapshots.retain(|one| !removed.contains(&one.reference));
         }
-        Event::Trimmed(removed) => remove_from_keepers(&mut record, &removed, now),
+        Event::Trimmed(gone) | Event::Lost(gone) => remove_from_keepers(&mut record, &gone, now),
         // It concerns only the sets of archives.
-        Event::KeepersLeaving(_) => {}
+        Event::Leaving(_) => {}
         Event::Damaged(damaged) => {
             let newest = record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived);
             if newest.is_some_and(|one| damaged.contains(&one.reference)) {
@@ -100,16 +88,6 @@ pub(super) fn apply(
                 one.damaged &= !healed.contains(&one.reference);
             }
         }
-        Event::Lost(lost) => {
-            let newer = record.snapshots.iter().rfind(|one| one.newer_work);
-            if newer.is_some_and(|one| lost.contains(&one.reference)) {
-                // An older release has recorded no other set of archives.
-                let entry = record.newer_archives.take();
-                let entry = entry.filter(|entry| !record.queued.contains(entry));
-                record.queued.extend(entry);
-            }
-            remove_from_keepers(&mut record, &lost, now);
-        }
     }
     of_files.store_in(record)
 }
@@ -119,7 +97,7 @@ fn conclude(record: &mut SpaceBackups, retries: &mut Retries, attempt: Attempt, 
         reason,
         began,
         request,
-        archives,
+        archives: _,
         ended,
         edits,
         volumes,
@@ -130,9 +108,6 @@ fn conclude(record: &mut SpaceBackups, retries: &mut Retries, attempt: Attempt, 
     } = attempt;
     let (is_requested, found_no_files) = (reason == BackupReason::Requested, snapshot.is_none());
     if let Some(snapshot) = snapshot {
-        if snapshot.newer_work {
-            record.newer_archives.clone_from(&archives);
-        }
         add(&mut record.snapshots, snapshot);
     }
     retries.failures = retries.failures.saturating_add(failure.is_some().into());
@@ -149,9 +124,7 @@ fn conclude(record: &mut SpaceBackups, retries: &mut Retries, attempt: Attempt, 
     }
     record.failed_keepers.clear();
     *retries = Retries::default();
-    if reason == BackupReason::Archived {
-        record.queued.retain(|set| Some(set) != archives.as_ref());
-    } else {
+    if reason != BackupReason::Archived {
         (record.checked, record.found_no_files) = (began, found_no_files);
         record.commands = commands.or(record.commands);
         if edits == record.edits {
@@ -179,41 +152,6 @@ fn choose(
             }
         }
     }
-}
-
-/// Queues the archives that are new since the last listing. The files that take their place have no backup yet.
-fn queue(
-    record: &mut SpaceBackups,
-    of_files: &mut Retries,
-    mut all: Vec<(Tree, String)>,
-    last: Generation,
-    left: Vec<String>,
-) {
-    all.sort_by(|(a, _), (b, _)| a.cmp(b));
-    let known = replace(&mut record.archives, all.iter().map(|(_, name)| name.clone()).collect());
-    all.retain(|(_, name)| !known.contains(name) && !left.contains(name));
-    // A snapshot has only one archive of each tree.
-    let by_tree: Vec<_> = all.chunk_by(|(a, _), (b, _)| a == b).collect();
-    for n in 0..by_tree.iter().map(|all| all.len()).max().unwrap_or_default() {
-        let set = by_tree.iter().filter_map(|all| all.get(n)).map(|(_, name)| name.clone());
-        record.queued.push((last, set.collect()));
-        begin_with_other_files(record, of_files);
-    }
-    if left.iter().any(|name| !known.contains(name)) {
-        queue_together(record, last, left);
-        begin_with_other_files(record, of_files);
-    }
-}
-
-/// Archives that were left behind together need one snapshot, even if they are created in several steps.
-fn queue_together(record: &mut SpaceBackups, last: Generation, names: Vec<String>) {
-    record.queued.retain(|(_, set)| !set.iter().all(|name| names.contains(name)));
-    record.queued.push((last, names));
-}
-
-/// The failures so far concern files that are archives now.
-fn begin_with_other_files(record: &mut SpaceBackups, of_files: &mut Retries) {
-    (record.checked, *of_files) = (NEVER_CHECKED, Retries::default());
 }
 
 /// Without their newest snapshot, the files need another backup, even if they have not been used since.

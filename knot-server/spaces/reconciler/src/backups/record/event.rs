@@ -2,14 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_core::{
-    clock::Timestamp,
-    generation::Generation,
-    id::ServerId,
-    model::{SnapshotRef, Tree},
-};
-use knot_facts::backups::archive_sets::ArchiveSet;
-use knot_records::{BackupCommands, BackupReason, Shortage, Snapshot, SpaceBackups};
+use knot_core::{clock::Timestamp, generation::Generation, id::ServerId, model::SnapshotRef};
+use knot_records::{AsideSet, BackupCommands, BackupReason, Shortage, Snapshot, SpaceBackups};
 use uuid::Uuid;
 
 /// Something that has happened to the backups of a space on this server.
@@ -30,10 +24,8 @@ pub(crate) enum Event {
     VolumesListed(BTreeSet<Uuid>),
     /// The home has chosen a keeper, or has found which of its present and earlier keepers are `away`.
     KeeperChosen { keeper: Option<ServerId>, away: BTreeSet<ServerId> },
-    /// The server has listed `all` its archives. Generation `last` has used those that a recovery has `left` behind.
-    ArchivesListed { all: Vec<(Tree, String)>, last: Generation, left: Vec<String> },
-    /// The space was undeleted, and these archives got no backup under an earlier id.
-    ArchivesInherited(Box<ArchiveSet>),
+    /// The files have become archives, and others take their place.
+    FilesReplaced,
     /// The space was undeleted, and its files had this record.
     Inherited(Box<SpaceBackups>),
     /// Retention has judged these snapshots. Each has the time of its mark for removal, if it has a mark.
@@ -42,8 +34,8 @@ pub(crate) enum Event {
     Expired { due: Vec<SnapshotRef>, removed: BTreeSet<SnapshotRef> },
     /// The server has removed these snapshots from keepers.
     Trimmed(BTreeSet<SnapshotRef>),
-    /// These keepers are drained, and the space has another one.
-    KeepersLeaving(BTreeSet<ServerId>),
+    /// These backups of archives are on keepers that are drained, and the space has another one.
+    Leaving(BTreeSet<SnapshotRef>),
     /// Keepers have lost these snapshots.
     Lost(BTreeSet<SnapshotRef>),
     /// An audit has found that these snapshots lack data, or are missing from the store.
@@ -79,8 +71,8 @@ pub(crate) struct Attempt {
     pub(crate) began: Timestamp,
     /// The space's last request for a backup, at the beginning.
     pub(crate) request: u64,
-    /// The first queued set of archives, at the beginning.
-    pub(crate) archives: Option<(Generation, Vec<String>)>,
+    /// The set, if this is a backup of archives.
+    pub(crate) archives: Option<AsideSet>,
     /// The last generation that has used the files, if it had ended.
     pub(crate) ended: Option<Generation>,
     /// The record's number of edits, at the beginning.

@@ -1,6 +1,6 @@
 //! Tests of the effect of each event.
 
-use knot_core::{clock::Timestamp, generation::Generation, id::ServerId, model::Tree};
+use knot_core::{clock::Timestamp, generation::Generation, id::ServerId};
 use knot_facts::backups::{Retries, due::NEVER_CHECKED};
 use knot_records::{BackupReason, Shortage, Snapshot, SpaceBackups};
 use uuid::Uuid;
@@ -34,17 +34,6 @@ fn failed(reason: BackupReason, keeper: Option<ServerId>) -> Event {
 fn kept() -> SpaceBackups {
     let stopped = |n| Attempt { ended: Some(LAST), snapshot: Some(on(A, n)), ..Attempt::default() };
     after(SpaceBackups::default(), [1, 2].map(stopped).map(ended))
-}
-
-/// Returns a listing of archives. The first letter of each name is that of its volume.
-fn listed(all: &[&str], left: &[&str]) -> Event {
-    let all = all.iter().map(|&name| (Tree::Volume(name[..1].to_owned()), name.to_owned()));
-    let left = left.iter().map(|&name| name.to_owned()).collect();
-    Event::ArchivesListed { all: all.collect(), last: LAST, left }
-}
-
-fn queued(record: &SpaceBackups) -> Vec<String> {
-    record.queued.iter().map(|(_, set)| set.join(" ")).collect()
 }
 
 #[test]
@@ -149,32 +138,9 @@ fn the_second_command_is_due_until_it_has_run() {
 }
 
 #[test]
-fn new_archives_are_queued_once_with_one_of_each_tree_in_a_set() {
-    let record = after(kept(), [listed(&["b1", "a1", "a2"], &[])]);
-    assert_eq!(queued(&record), ["a1 b1", "a2"]);
-    assert_eq!(record.checked, NEVER_CHECKED);
-    let record = SpaceBackups { checked: BEGAN, ..record };
-    assert_eq!(after(record.clone(), [listed(&["b1", "a1", "a2"], &[])]), record);
-}
-
-#[test]
-fn the_archives_of_a_recovery_share_one_set() {
-    let steps = [listed(&["a1", "a2"], &["a2"]), listed(&["a1", "a2", "b2"], &["a2", "b2"])];
-    assert_eq!(queued(&after(kept(), steps)), ["a1", "a2 b2"]);
-}
-
-#[test]
-fn archives_with_newer_work_are_queued_again_only_if_their_snapshot_is_lost() {
-    let (record, reason) = (after(kept(), [listed(&["a1"], &["a1"])]), BackupReason::Archived);
-    let snapshot = Some(Snapshot { reason, newer_work: true, ..on(A, 3) });
-    let archives = record.queued.first().cloned();
-    let record =
-        after(record, [ended(Attempt { reason, archives, snapshot, ..Attempt::default() })]);
-    assert_eq!((record.queued.len(), record.checked), (0, NEVER_CHECKED));
-    let queued_after = |event| queued(&after(record.clone(), [event]));
-    assert_eq!(queued_after(Event::Lost([on(A, 3).reference].into())), ["a1"]);
-    assert!(queued_after(Event::Lost([on(A, 2).reference].into())).is_empty());
-    assert!(queued_after(Event::Trimmed([on(A, 3).reference].into())).is_empty());
+fn other_files_need_a_backup_and_begin_without_failures() {
+    let record = after(kept(), [failed(BackupReason::Changed, None), Event::FilesReplaced]);
+    assert_eq!(record, SpaceBackups { checked: NEVER_CHECKED, ..kept() });
 }
 
 #[test]

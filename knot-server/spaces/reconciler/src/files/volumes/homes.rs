@@ -88,9 +88,10 @@ pub(crate) async fn archive_left_behind(
             _ => None,
         });
         if let Some((_, name)) = names.max() {
-            origins::note_home(context, id, &name).await?;
-            let _guard = context.volumes.lock().await;
+            let guard = context.volumes.lock().await;
             origins::note_left(context, id, &name).await?;
+            drop(guard);
+            origins::note_home(context, id, &name).await?;
         }
         offer(context, id, false).await?;
     }

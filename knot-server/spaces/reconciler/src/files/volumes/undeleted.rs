@@ -9,10 +9,7 @@ use knot_core::{
     replica::{Doc, EditError, Replica},
 };
 use knot_facts::{
-    backups::{
-        Coverage,
-        due::{Facts, last_use},
-    },
+    backups::{Coverage, due::Facts},
     indexes::volumes_of,
     volumes::engine_id,
 };
@@ -23,7 +20,7 @@ use super::{
     retained::{has_retention_ended, is_gone, is_reattached, later_ids},
     status, twins,
 };
-use crate::{context::Context, files::origins, record};
+use crate::{context::Context, files::origins};
 
 /// Maximum number of earlier ids of an undeleted space under which to look for its volumes.
 const MAX_UNDELETES: usize = 64;
@@ -151,9 +148,7 @@ async fn pass_archives(context: &Context) -> Result<(), EditError> {
             let stale =
                 held.engine_id.take_if(|name| is_unused && Some(&*name) != reattached.as_ref());
             if let (Some(name), Some(old_space)) = (&stale, old_space) {
-                let term = last_use(&record::read(context, old_space)).term;
                 let _guard = context.volumes.lock().await;
-                origins::note_term(context, new.space, name, term).await?;
                 origins::note_left(context, old_space, name).await?;
             }
             held.archived.extend(stale);

@@ -54,11 +54,12 @@ pub(crate) async fn restore_chosen(context: &Context, id: Id<Space>) -> Result<(
 async fn take_back(context: &Context, space: &Doc<Space>, chosen: &Chosen) -> Result<(), Failure> {
     let Storage { driver, .. } = Storage::of(context, space.id()).await?;
     context.helpers.interrupt(space.id()).await;
-    // Earlier archives must not share a snapshot with the new ones.
-    backups::queue_archives(context, space.id()).await;
     let batch = ending(context, space.id(), chosen);
     volumes::aside::take_back(context, space, &*driver, chosen, batch).await?;
-    backups::queue_archives(context, space.id()).await;
+    // The exchange has happened, so the request must not count as failed. The next archive closes the set too.
+    if let Err(Failure(why)) = backups::close_sets(context, space.id()).await {
+        tracing::warn!(space = %space.id(), why, "beginning the backup of replaced files failed");
+    }
     Ok(())
 }
 

@@ -180,8 +180,6 @@ impl Worker {
         space: &Doc<Space>,
         status: &SpaceStatus,
     ) -> Result<Next, EditError> {
-        // Earlier archives must not share a snapshot with the new ones.
-        backups::queue_archives(&self.context, self.space).await;
         volumes::archive(&self.context, space).await?;
         if let Some(driver) =
             platform(&status.driver).and_then(|platform| self.context.engines.driver(platform))
@@ -193,7 +191,9 @@ impl Worker {
                 return Ok(Next::Retry(format!("archiving its earlier files failed: {error}")));
             }
         }
-        backups::queue_archives(&self.context, self.space).await;
+        if let Err(Failure(why)) = backups::close_sets(&self.context, self.space).await {
+            tracing::warn!(space = %self.space, why, "beginning the backup of replaced files failed");
+        }
         self.memory.archived = Some(space.volumes_reset_at);
         Ok(Next::Continue)
     }

@@ -130,6 +130,6 @@ impl Worker {
         }
         volumes::pass_to(context, self.space).await?;
         volumes::homes::archive_left_behind(context, self.space).await?;
-        backups::queue_earlier_archives(context, self.space).await
+        backups::close_earlier_sets(context, self.space).await
     }
 }

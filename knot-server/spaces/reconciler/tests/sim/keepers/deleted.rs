@@ -6,8 +6,8 @@ use knot_core::{
     id::Id,
     model::{ObservedState, Space},
 };
-use knot_facts::backups::{SecondCopy, Unkept, awaited_homes, only_holders};
-use knot_records::{BackupReason, Snapshot, SpaceBackups, SpaceStatus};
+use knot_facts::backups::{Coverage, SecondCopy, Unkept, awaited_homes, due::Facts, only_holders};
+use knot_records::{BackupReason, Snapshot, SpaceStatus};
 
 use super::{save_on_the_only_keeper, start_and_save};
 use crate::{
@@ -244,11 +244,10 @@ fn an_archive_without_a_backup_follows_an_undelete() {
         world.request_to_continue().await;
         world.settle().await;
         world.run(0);
-        let queued = |world: &World| {
-            let subject = SpaceBackups::subject(first);
-            world.replica().record::<SpaceBackups>(subject, world.id(0))?.queued.pop()
+        let due = |world: &World| {
+            Facts::read(&Coverage::read(world.replica()), first, world.id(0))?.archives
         };
-        world.until("the archive", queued).await;
+        world.until("the archive", due).await;
         world.delete().await;
         world.wait_until_gone().await;
         world.undelete().await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use knot_backups::keepers::keeper_of;
 use knot_core::model::KeeperSettings;
-use knot_facts::backups::{Coverage, archive_sets::archives_kept_on, kept_on, set_draining};
+use knot_facts::backups::{Coverage, archives_kept_on, kept_on, set_draining};
 use knot_records::{BackupReason, Snapshot};
 
 use super::write_random;

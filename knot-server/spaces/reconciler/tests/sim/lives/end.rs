@@ -47,6 +47,7 @@ impl Lives<'_> {
             if self.spaces[life].deleted.is_none() {
                 self.turn_to(life);
                 living.push((life, self.check_keeper().await));
+                self.wait_for_saved_sets().await;
             }
         }
         self.check_disks().await;

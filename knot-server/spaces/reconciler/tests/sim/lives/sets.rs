@@ -2,7 +2,7 @@
 //!
 //! - After each step, each volume with a user's files that a home has removed is that of a deleted space or a removed set.
 //! - At rest, the records of volumes equal the engines, and each volume with a user's files is in use or listed.
-//! - A listed set has its files: for its space at the next start, and in its backup.
+//! - A listed set has its files: for its space at the next start, and in its backup. No backup of a set stays due.
 
 use std::{mem::take, time::Duration};
 
@@ -11,7 +11,12 @@ use knot_core::{
     id::Id,
     model::{ObservedState, Tree},
 };
-use knot_facts::{aside::Aside, indexes::volumes_of, volumes::engine_id};
+use knot_facts::{
+    aside::Aside,
+    backups::{Coverage, due::Facts},
+    indexes::volumes_of,
+    volumes::engine_id,
+};
 use knot_records::VolumeStatus;
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
@@ -100,6 +105,16 @@ impl Lives<'_> {
         for engine in &self.world.engines {
             engine.faults.lock().end_of_hangs = CancellationToken::new();
         }
+    }
+
+    /// Waits until no server has archives of the space to back up.
+    pub(super) async fn wait_for_saved_sets(&mut self) {
+        let saved = self.world.until("the backups of all sets", |world| {
+            let coverage = Coverage::read(world.replica());
+            let due = |on: &usize| Facts::read(&coverage, world.space, world.id(*on))?.archives;
+            world.servers.iter().find_map(due).is_none().then_some(())
+        });
+        saved.await;
     }
 
     /// Compares a set with its backup. To save time, it reads only one.
