@@ -185,13 +185,15 @@ pub(crate) async fn open_incoming(
     trees: &[(Tree, Tree)],
 ) -> Result<Files, AttemptError> {
     let Storage { context, space, template, .. } = storage;
-    let locate = |(tree, own): &(Tree, Tree)| {
+    let (mut located, mut specs) = (BTreeMap::new(), Vec::new());
+    for (tree, own) in trees {
         let spec = volumes::incoming(context, space.id(), template, own, placement);
-        (tree.clone(), Location::Volume(spec))
-    };
-    let trees = trees.iter().map(locate).collect();
-    storage.place(&trees).await;
-    Files::new(storage, context.helpers.reserve(Some(space.id())), trees, Vec::new()).await
+        located.insert(tree.clone(), Location::Volume(spec.clone()));
+        specs.push(spec);
+    }
+    volumes::disks::note_creation(context, space.id(), &specs).await.map_err(Failure::from)?;
+    storage.place(&located).await;
+    Files::new(storage, context.helpers.reserve(Some(space.id())), located, Vec::new()).await
 }
 
 impl Files {

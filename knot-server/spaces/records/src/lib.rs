@@ -6,6 +6,7 @@ mod aside;
 mod audience;
 mod backups;
 mod basis;
+mod disk;
 mod files;
 mod keeper;
 mod notices;
@@ -24,6 +25,7 @@ pub use backups::{
     SpaceBackups,
 };
 pub use basis::StartBasis;
+pub use disk::DiskRecord;
 pub use files::{FilesStatus, Incoming, Stage};
 pub use keeper::KeeperStatus;
 pub use notices::{

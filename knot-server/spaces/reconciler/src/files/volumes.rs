@@ -3,18 +3,20 @@
 //!
 //! The server whose engine holds a volume removes it: the last home of a deleted space, or the
 //! server that a user chose. Archived volumes stay until a user discards them, or their document ends.
+//! [`next`] decides on each of these removals.
 
 mod archives;
 pub(crate) mod aside;
 mod deleted;
+pub(crate) mod disks;
 pub(crate) mod homes;
 mod last_backup;
 pub(crate) mod missing;
 mod mount;
-mod orphans;
-mod remains;
+mod next;
 mod retained;
 mod returning;
+mod sweep;
 mod trees;
 mod twins;
 mod undeleted;
@@ -34,7 +36,7 @@ use knot_core::{
     replica::{Doc, EditError},
     schema::Entity as _,
 };
-use knot_engine::{Driver, FoundVolume, Platform, VolumeError, VolumeSpec};
+use knot_engine::{FoundVolume, Platform, VolumeError, VolumeSpec};
 use knot_facts::{indexes::volumes_of, volumes::engine_id};
 use knot_records::VolumeStatus;
 use uuid::Uuid;
@@ -51,7 +53,10 @@ pub(crate) use self::{
     undeleted::pass_to,
 };
 use super::origins;
-use crate::{context::Context, migrations};
+use crate::{
+    context::Context,
+    migrations::{self, archives::Custodian},
+};
 
 /// The name of the volume with the home directory of a development container's user.
 pub(crate) const HOME_VOLUME: &str = "user-home";
@@ -113,7 +118,7 @@ async fn archive_unless(context: &Context, id: Id<Volume>, current: Uuid) -> Res
 /// Creates, resizes and removes volumes as their documents say, until the server stops.
 pub(crate) async fn reconcile(context: Arc<Context>, data: PathBuf) {
     let mut changes = context.replica.watch(&[Volume::KIND]);
-    let mut sweeper = remains::Sweeper::new(&data);
+    let mut custodian = Custodian::new(&data);
     let mut ticks = tokio::time::interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -131,14 +136,14 @@ pub(crate) async fn reconcile(context: Arc<Context>, data: PathBuf) {
             pass_to_undeleted(&context).await?;
             let volumes = EngineVolumes::refresh(&context).await;
             apply_documents(&context, &volumes).await?;
-            let orphans = orphans::report(&context, &volumes);
+            let orphans = sweep::report_orphans(&context, &volumes);
             let check = &mut BackupCheck::default();
             deleted::remove_volumes(&context, check).await?;
             // While this server was down, a space may have been undeleted.
             if context.freshness.is_certain(&context.replica) {
                 homes::review(&context, check).await?;
                 deleted::clean_up_spaces(&context, check).await?;
-                sweeper.sweep(&context, &volumes, &orphans).await?;
+                sweep::remove_due(&context, &mut custodian, &volumes, &orphans).await?;
             }
             let lost = missing::lost(&context);
             context.lost.send_if_modified(|known| std::mem::replace(known, lost) != *known);
@@ -206,17 +211,12 @@ async fn apply_documents(
         if volume.reattach.is_some() || !status(context, id).archived.is_empty() {
             aside::release(context, id).await?;
         }
-        discard(context, &volume, spec.id, &**driver).await?;
+        deleted::remove_discarded(context, id, &**driver, engine_volumes).await?;
         if !context.freshness.of(volume.space).may_act() {
             continue;
         }
         archives::compare(context, &volume, spec.id, platform, engine_volumes).await?;
         if volume.dropped && volume.discard.contains(&spec.id.to_string()) {
-            if status(context, id).engine_id == Some(spec.id.to_string())
-                || remains::has_returned(context, id, spec.id, engine_volumes)
-            {
-                remove_dropped(context, id, spec.id, &**driver).await?;
-            }
             continue;
         }
         if volume.server.uuid() != context.me.0 {
@@ -273,54 +273,6 @@ async fn apply_documents(
         }
     }
     Ok(())
-}
-
-/// Removes the archived volumes that a user has discarded, but never the current one.
-async fn discard(
-    context: &Context,
-    volume: &Doc<Volume>,
-    now: Uuid,
-    driver: &dyn Driver,
-) -> Result<(), EditError> {
-    let archived = status(context, volume.id()).archived;
-    for name in archived.intersection(&volume.discard) {
-        let Some(engine) = Uuid::parse_str(name).ok().filter(|engine| *engine != now) else {
-            continue;
-        };
-        match driver.remove_volume(engine).await {
-            Ok(()) => {
-                tracing::info!(volume = %volume.id(), name, "archived volume removed");
-                let forget = |status: &mut VolumeStatus| {
-                    status.archived.remove(name);
-                    status.cause = None;
-                };
-                change(context, volume.id(), forget).await?;
-            }
-            Err(error) => fail(context, volume.id(), &error).await?,
-        }
-    }
-    Ok(())
-}
-
-/// Removes a volume that its template has dropped, and its owner has deleted. The document stays, because the
-/// template may declare the name again.
-///
-/// No engine takes a mount from a running container, so the files wait for its end. Emptying them before that could hit
-/// a volume that a start has just declared again.
-async fn remove_dropped(
-    context: &Context,
-    id: Id<Volume>,
-    engine: Uuid,
-    driver: &dyn Driver,
-) -> Result<(), EditError> {
-    match driver.remove_volume(engine).await {
-        Ok(()) => change(context, id, clear_status).await,
-        Err(VolumeError::InUse { .. }) => {
-            let cause = "it will be deleted when its space stops";
-            change(context, id, |status| status.cause = Some(cause.to_owned())).await
-        }
-        Err(error) => fail(context, id, &error).await,
-    }
 }
 
 /// Returns all engine ids in a record.

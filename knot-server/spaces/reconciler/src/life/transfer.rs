@@ -105,7 +105,7 @@ fn belongs_to(context: &Context, space: Id<Space>, tree: &Tree) -> bool {
 }
 
 /// Removes a set from this server's record. Its volumes are removed too, unless the space has used
-/// them. A volume that cannot be removed is reported as orphaned from then on.
+/// them. A volume that cannot be removed is reported as orphaned, until its space ends.
 pub(crate) async fn discard(
     context: &Context,
     id: Id<Space>,
@@ -124,9 +124,8 @@ pub(crate) async fn discard(
             let chosen = context.replica.get(tree.volume(id)).and_then(|one| one.reattach);
             if chosen.is_none_or(|chosen| chosen.engine != volume)
                 && !volumes::is_recorded(context, tree.volume(id), volume)
-                && let Err(error) = driver.remove_volume(volume).await
             {
-                tracing::warn!(space = %id, %volume, %error, "removing an unused volume failed");
+                volumes::disks::remove(context, &**driver, None, volume).await?;
             }
         }
     }

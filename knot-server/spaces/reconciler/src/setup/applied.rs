@@ -84,6 +84,8 @@ impl Setup<'_> {
         let json = serde_json::to_vec(applied)?;
         let text = self.context.net.keyring().seal(location(), &json)?.to_string();
         let volume = self.recipe_volume();
+        let new = std::slice::from_ref(&volume);
+        volumes::disks::note_creation(self.context, self.space.id(), new).await?;
         self.driver.ensure_volume(&volume).await?;
         images.write_text(volume.id, FILE, &text).await?;
         volumes::declare(self.context, self.space, self.template, &volume).await?;

@@ -348,6 +348,9 @@ impl Setup<'_> {
         let previous = SystemVolume::Previous(reused.unwrap_or(last.saturating_add(1)), service);
         let (current, aside) = (self.system_of(service), self.volume_named(&previous.to_string()));
         progress.line(format!("resetting {}, because {why}", system.describe()));
+        // A reset can follow, and create the system's volume.
+        let new = [current.clone(), aside.clone()];
+        volumes::disks::note_creation(self.context, self.space.id(), &new).await?;
         let outcome = engine.set_aside(current.id, &aside, image).await?;
         if outcome == Aside::Untouched && reused.is_some() {
             let id = Volume::id_of(self.space.id(), &aside.name);

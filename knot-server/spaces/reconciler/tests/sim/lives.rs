@@ -153,6 +153,7 @@ impl<'a> Lives<'a> {
                 self.step(life).await;
                 let gap = self.rng.random_range(1..=MAX_GAP);
                 self.pass(Duration::from_millis(gap)).await;
+                self.check_records();
                 self.check_removed();
             }
             self.perhaps_harm_backups();

@@ -1,8 +1,11 @@
 //! A home repeats the removals and the starts that a power cut has undone.
 
+use std::time::Duration;
+
 use knot_core::model::{ObservedState, Volume};
 
 use crate::{
+    faults::{Call, Fault},
     oracle::Files,
     world::{World, play},
 };
@@ -21,7 +24,7 @@ async fn wait_for_volumes(world: &mut World, count: usize) {
 async fn undo_removal(world: &mut World, count: usize) {
     wait_for_volumes(world, count).await;
     // The record forgets the volume only after the engine's answer.
-    world.pass(std::time::Duration::from_secs(1)).await;
+    world.pass(Duration::from_secs(1)).await;
     cut_power(world, 1).await;
     assert_eq!(world.volumes(0).len(), count + 1);
     world.run(0);
@@ -66,6 +69,18 @@ fn a_deleted_volume_is_removed_again() {
         world.stop().await;
         world.discard("data").await;
         undo_removal(world, 1).await;
+    });
+}
+
+#[test]
+fn a_volume_that_has_no_document_yet_goes_with_its_space() {
+    play(4, async |world| {
+        world.inject(0, Call::EnsureVolume, 0, Fault::LosesAnswer);
+        world.try_start().await.unwrap_err();
+        assert_eq!((world.volumes(0).len(), world.replica().list::<Volume>().len()), (1, 0));
+        world.delete().await;
+        knot_facts::retention::discard(world.replica(), world.space).await.unwrap();
+        wait_for_volumes(world, 0).await;
     });
 }
 

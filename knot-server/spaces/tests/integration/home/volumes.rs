@@ -7,7 +7,7 @@ use knot_core::{
     model::{DesiredState, ObservedState, Placement, Reattach, Space, Template, Volume},
 };
 use knot_engine::VolumeSpec;
-use knot_records::VolumeStatus;
+use knot_records::{DiskRecord, VolumeStatus};
 use knot_test_support::wait::eventually;
 use uuid::Uuid;
 
@@ -127,7 +127,10 @@ async fn a_deleted_space_takes_its_archives_and_unfinished_volumes_along_but_no_
     home.start(space, 2).await;
     let [work, kept] = ["work", "kept"].map(|name| Volume::id_of(space, name));
     let unfinished = Volume::engine_id_of(work, Placement { term: 3, ..placement });
-    let unknown = Uuid::new_v4();
+    let record = DiskRecord { space, name: "work".to_owned(), is_removed: false };
+    home.replica.publish_record(DiskRecord::subject(unfinished), &record).await.unwrap();
+    // As after the restore of an older database: only its id ties this one to the space.
+    let unknown = Volume::engine_id_of(work, Placement { term: 1, ..placement });
     for id in [unfinished, unknown] {
         home.engine.ensure_volume(&VolumeSpec { id, ..VolumeSpec::default() }).await.unwrap();
     }

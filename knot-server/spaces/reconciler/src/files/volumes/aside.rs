@@ -4,7 +4,10 @@
 //! No file is copied: documents exchange their ids on the engine, in one commit. So after a crash, all files have exactly
 //! one name. Records follow later, and [`release`] corrects those that have not.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    slice,
+};
 
 use knot_core::{
     id::{Author, Id},
@@ -18,7 +21,7 @@ use knot_records::{AsideReason, VolumeStatus};
 use uuid::Uuid;
 
 use super::{
-    change, clear_status, declare, discard_declared, missing::has_files, record_volume, spec,
+    change, clear_status, declare, discard_declared, disks, missing::has_files, record_volume, spec,
 };
 use crate::{
     context::Context,
@@ -202,6 +205,7 @@ pub(crate) async fn create(
     driver: &dyn Driver,
 ) -> Result<(), Failure> {
     let new = spec(volume, engine_id(volume.id(), volume, Some(space)));
+    disks::note_creation(context, space.id(), slice::from_ref(&new)).await?;
     driver.ensure_volume(&new).await?;
     let volumes = BTreeMap::from([(volume.name.clone(), volume.service_path.clone())]);
     let template = Template { platform: volume.platform.clone(), volumes, ..Template::default() };

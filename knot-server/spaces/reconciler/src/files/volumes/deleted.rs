@@ -1,21 +1,65 @@
-//! Removes deleted volumes, and those of deleted spaces once their retention has ended.
+//! Removes the files that users have given up, deleted volumes, and those of deleted spaces once their retention has ended.
 
 use knot_core::{
     id::{Author, Id, ServerId},
-    model::Volume,
-    replica::EditError,
+    model::{Space, Volume},
+    replica::{Doc, EditError},
 };
+use knot_engine::Driver;
 use knot_facts::{retention, servers::is_removed, volumes::engine_id};
 use uuid::Uuid;
 
 use super::{
-    archive_unless, change, clear_status, fail,
+    EngineVolumes, archive_unless, change, clear_status, disks,
     last_backup::BackupCheck,
     names,
+    next::{Disk, Fate, Role, Step, next},
     retained::{has_retention_ended, is_gone_for, is_reattached, may_remove, turn},
-    status, twins, undeleted,
+    status,
+    trees::is_recorded,
+    twins, undeleted,
 };
 use crate::context::Context;
+
+/// Removes the archives of a volume that a user has given up, and its own files if it is dropped and deleted. The
+/// document stays, because the template may declare the name again.
+pub(super) async fn remove_discarded(
+    context: &Context,
+    id: Id<Volume>,
+    driver: &dyn Driver,
+    engines: &EngineVolumes,
+) -> Result<(), EditError> {
+    let replica = &context.replica;
+    let Some(volume) = replica.get(id).filter(|one| !one.discard.is_empty()) else { return Ok(()) };
+    let space = replica.get(volume.space).or_else(|| replica.deleted(volume.space));
+    let (known, current) = (status(context, id), engine_id(id, &volume, space.as_deref()));
+    let is_home = |space: Doc<Space>| space.placement.server == context.me;
+    for name in &volume.discard {
+        let Ok(engine) = name.parse::<Uuid>() else { continue };
+        let fate = match engine == current {
+            false => Fate::Discarded,
+            true if volume.dropped && context.freshness.of(volume.space).may_act() => Fate::Deleted,
+            true => continue,
+        };
+        let role = if known.engine_id.as_ref() == Some(name) {
+            Some(Role::Current)
+        } else if known.archived.contains(name) {
+            Some(Role::Archived)
+        } else {
+            // The document leads to this id, so the sweep leaves it alone.
+            let has_returned = fate == Fate::Deleted
+                && engines.find(engine).is_some()
+                && replica.get(volume.space).is_some_and(is_home)
+                && disks::read(context, engine).is_some_and(|one| one.is_removed);
+            has_returned.then_some(Role::Removed)
+        };
+        let is_claimed = role.is_some() && disks::is_used(context, engine);
+        if next(Disk { role, fate, is_claimed, is_old: false }) == Step::Remove {
+            disks::remove(context, driver, Some(id), engine).await?;
+        }
+    }
+    Ok(())
+}
 
 /// Removes the volumes whose documents a user has deleted.
 pub(super) async fn remove_volumes(
@@ -23,6 +67,11 @@ pub(super) async fn remove_volumes(
     check: &mut BackupCheck,
 ) -> Result<(), EditError> {
     let mut deleted = context.replica.all_deleted::<Volume>();
+    deleted.retain(|volume| status(context, volume.id()).engine_id.is_some());
+    if !deleted.is_empty() {
+        // A worker may just have deleted a document, and have yet to pass its files on.
+        undeleted::pass_to_undeleted(context).await?;
+    }
     deleted.sort_by_key(|volume| turn(&volume.name));
     for volume in deleted {
         let known = status(context, volume.id());
@@ -36,12 +85,9 @@ pub(super) async fn remove_volumes(
             false => volume.server.uuid() == context.me.0,
         };
         let Some(driver) = driver.filter(|_| is_due) else { continue };
-        match driver.remove_volume(engine).await {
-            Ok(()) => {
-                tracing::info!(volume = %volume.id(), "deleted volume removed");
-                change(context, volume.id(), clear_status).await?;
-            }
-            Err(error) => fail(context, volume.id(), &error).await?,
+        let (role, is_claimed) = (Some(Role::Current), disks::is_used(context, engine));
+        if next(Disk { role, fate: Fate::Deleted, is_claimed, is_old: false }) == Step::Remove {
+            disks::remove(context, &**driver, Some(volume.id()), engine).await?;
         }
     }
     Ok(())
@@ -96,29 +142,33 @@ pub(super) async fn clean_up_spaces(
                 .await?;
             continue;
         }
-        if is_reattached(context, &volume, engine) || undeleted::is_left_behind(context, &volume) {
-            continue;
-        }
-        if !may_remove(context, check, volume.space).await {
+        // On a shared engine, the record may be that of a former home.
+        let role = match is_recorded(context, id, engine) {
+            true => Some(Role::Current),
+            false => disks::read(context, engine).map(|_| Role::Unfinished),
+        };
+        let is_claimed =
+            is_reattached(context, &volume, engine) || undeleted::is_left_behind(context, &volume);
+        let step = next(Disk { role, fate: Fate::Expired, is_claimed, is_old: false });
+        if step == Step::Keep || !may_remove(context, check, volume.space).await {
             continue;
         }
         let platform = volume.platform.parse().ok();
-        let removed = match platform.and_then(|platform| context.engines.driver(platform)) {
-            Some(driver) if mine || context.engines.responds(platform) => {
-                driver.remove_volume(engine).await
+        let is_done = match platform.and_then(|platform| context.engines.driver(platform)) {
+            Some(driver)
+                if step == Step::Remove && (mine || context.engines.responds(platform)) =>
+            {
+                disks::remove(context, &**driver, Some(id), engine).await?
             }
-            None if mine => continue,
+            None if mine => false,
             // The space has never used it here. Its server removes it once the document is gone.
-            _ => Ok(()),
+            _ => true,
         };
-        match removed {
-            Ok(()) => {
-                archive_unless(context, id, engine).await?;
-                change(context, id, clear_status).await?;
-                context.replica.delete(id, Author::Server(context.me)).await?;
-                tracing::info!(volume = %id, "volume of a deleted space removed");
-            }
-            Err(error) => fail(context, id, &error).await?,
+        if is_done {
+            archive_unless(context, id, engine).await?;
+            change(context, id, clear_status).await?;
+            context.replica.delete(id, Author::Server(context.me)).await?;
+            tracing::info!(volume = %id, "volume of a deleted space removed");
         }
     }
     Ok(())

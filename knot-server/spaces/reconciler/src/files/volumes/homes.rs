@@ -105,7 +105,7 @@ pub(crate) async fn take_into_use(context: &Context, space: Id<Space>) -> Result
 }
 
 /// Passes on the retained directories of undeleted spaces, and stops offering those whose retention has ended. The
-/// [sweeper](super::remains) removes them.
+/// [sweep](super::sweep) removes them.
 pub(super) async fn review(context: &Context, check: &mut BackupCheck) -> Result<(), EditError> {
     let replica = &context.replica;
     let Some(disk) = disk(context) else { return Ok(()) };

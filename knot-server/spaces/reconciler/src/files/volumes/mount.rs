@@ -16,6 +16,7 @@ use knot_facts::{
 use knot_records::{AsideReason, SpaceStatus};
 
 use super::{
+    disks,
     missing::{self, Missing},
     record_volume, returning, spec,
     trees::{declare, spec_of},
@@ -61,12 +62,14 @@ pub(crate) async fn mount(
         let missing = missing::find(context, space, driver).await?;
         missing.iter().find(|one| is_needed(one)).map_or(Ok(()), |one| Err(one.refusal(space)))?;
     }
+    let declared = spec.mounts.iter().take(template.volumes.len());
+    let declared = Vec::from_iter(declared.map(|mount| mount.volume.clone()));
+    disks::note_creation(context, space.id(), &declared).await?;
     driver.provide_volumes(spec).await?;
-    let mut mounts = spec.mounts.iter();
-    for mount in mounts.by_ref().take(template.volumes.len()) {
-        declare(context, space, template, &mount.volume).await?;
+    for volume in &declared {
+        declare(context, space, template, volume).await?;
     }
-    for (mount, volume) in mounts.zip(&others) {
+    for (mount, volume) in spec.mounts.iter().skip(declared.len()).zip(&others) {
         record_volume(context, volume.id(), &mount.volume).await?;
     }
     Ok(())

@@ -7,7 +7,7 @@ use knot_core::{
     model::{ObservedState, Space, SystemVolume, Volume},
     replica::{Doc, Replica},
 };
-use knot_facts::retention;
+use knot_facts::{indexes::volumes_of, retention, servers::is_removed};
 use knot_records::SpaceStatus;
 use uuid::Uuid;
 
@@ -46,6 +46,33 @@ pub(super) fn has_retention_ended(context: &Context, space: Id<Space>) -> bool {
     let Context { replica, options, .. } = context;
     is_gone_for(context, space, retention::minimum(replica, options, space))
         && is_gone_for(context, space, retention::of(replica, options, space))
+}
+
+/// Returns whether the retention of a space has ended, here and on its last home, under each id that it has had since.
+pub(super) fn has_ended(context: &Context, space: Id<Space>) -> bool {
+    let is_over = |id| {
+        is_gone(context, id)
+            && has_retention_ended(context, id)
+            && !is_retained_elsewhere(context, id)
+    };
+    is_over(space) && later_ids(&context.replica, space).all(is_over)
+}
+
+fn is_retained_elsewhere(context: &Context, space: Id<Space>) -> bool {
+    let Ok(last) = context.replica.last_state(space) else { return true };
+    last.is_some_and(|last| !is_removed(&context.replica, last.placement.server))
+        && !volumes_of(&context.replica, space).is_empty()
+}
+
+/// Returns whether the space of a deleted volume has no further use for any of its files.
+pub(super) fn is_given_up(context: &Context, volume: &Doc<Volume>) -> bool {
+    if !volume.is_declared(volume.id()) {
+        return true;
+    }
+    let Ok(space) = context.replica.last_state(volume.space) else { return false };
+    // The home of each copy has a retention of its own.
+    let has_copies = space.is_some_and(|space| space.copies.len() > 1);
+    is_gone(context, volume.space) && (!has_copies || has_retention_ended(context, volume.space))
 }
 
 /// Like [`has_retention_ended`], for the moment of a removal: a backup that has shortened the retention must still exist.

@@ -7,15 +7,15 @@
 //! 2. One more server loses its disk, and some of its spaces continue elsewhere. A single server is pruned instead.
 //! 3. Each space starts, unless a fault has destroyed its files. Then users must not be told that it is kept.
 //! 4. All spaces are deleted. A week later, some of them return with their files, and are deleted again.
-//! 5. After the 30 days, the engines have only the volumes that they report as orphans.
+//! 5. After the 30 days, the engines have nothing.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use knot_backups::{keepers::keeper_of, volumes::gaps};
 use knot_core::model::{DesiredState, ObservedState, Source};
 use knot_engine::{Instance, State};
 use knot_facts::backups::last_backup;
-use knot_records::{ServerStatus, Stage};
+use knot_records::Stage;
 use rand::seq::IndexedRandom as _;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -196,7 +196,10 @@ impl Lives<'_> {
         }
         for &server in self.kind.servers() {
             let what = format!("an empty engine on {}", NAMES[server]);
-            self.world.until(&what, |world| world.has_only_orphans(server).then_some(())).await;
+            let is_empty = |world: &World| {
+                world.engines[server].instances().is_empty() && world.volumes(server).is_empty()
+            };
+            self.world.until(&what, |world| is_empty(world).then_some(())).await;
         }
     }
 
@@ -236,15 +239,6 @@ impl Lives<'_> {
 }
 
 impl World {
-    /// Returns whether an engine has nothing but the volumes that its server reports as orphans.
-    fn has_only_orphans(&self, server: usize) -> bool {
-        let id = self.id(server);
-        let status: ServerStatus = self.replica().record(id.document(), id).unwrap();
-        let is_reported =
-            |volume: &PathBuf| status.orphan_volumes.iter().any(|(_, name)| volume.ends_with(name));
-        self.engines[server].instances().is_empty() && self.volumes(server).iter().all(is_reported)
-    }
-
     /// Returns whether the space has reached its desired state, or has failed with a cause. Engines and records agree.
     fn is_at_rest(&self) -> bool {
         let (space, status) = (self.doc(), self.status());

@@ -1,5 +1,6 @@
 //! Users empty volumes, take sets back and remove them. No files that they have written go or hide without a reason.
 //!
+//! - After each step, each volume on an engine has a record.
 //! - After each step, each volume with a user's files that a home has removed is that of a deleted space or a removed set.
 //! - At rest, the records of volumes equal the engines, and each volume with a user's files is in use or listed.
 //! - A listed set has its files: for its space at the next start, and in its backup. No backup of a set stays due.
@@ -17,7 +18,7 @@ use knot_facts::{
     indexes::volumes_of,
     volumes::engine_id,
 };
-use knot_records::VolumeStatus;
+use knot_records::{DiskRecord, VolumeStatus};
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -45,6 +46,19 @@ impl Lives<'_> {
             let set = &sets[choice % sets.len()];
             self.given_up.extend(set.disks.iter().map(|disk| disk.name.clone()));
             self.world.remove_set(set).await;
+        }
+    }
+
+    /// Checks that each server that runs has recorded all volumes on its engine.
+    pub(super) fn check_records(&self) {
+        let world = &*self.world;
+        for &server in world.servers.iter().filter(|server| self.runs(**server)) {
+            for path in world.volumes(server) {
+                let id: Uuid = path.file_name().unwrap().to_str().unwrap().parse().unwrap();
+                let (replica, subject) = (world.replica_of(server), DiskRecord::subject(id));
+                let record = replica.record::<DiskRecord>(subject, world.id(server));
+                assert!(record.is_some(), "{} has no record of volume {id}", NAMES[server]);
+            }
         }
     }
 
