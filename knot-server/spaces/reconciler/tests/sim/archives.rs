@@ -142,6 +142,42 @@ fn a_set_is_taken_back_once_and_that_is_undone_wherever_its_home_is_killed() {
 }
 
 #[test]
+fn an_undeleted_space_keeps_its_sets_before_it_has_volumes_again() {
+    for is_away in [false, true] {
+        play(1, async |world| {
+            let retention = Duration::from_secs(20);
+            for server in 0..2 {
+                world
+                    .restart(server, |settings| settings.options.volume_retention = retention)
+                    .await;
+            }
+            world.enable_store().await;
+            world.start().await;
+            world.write("work", "thesis");
+            world.move_to(1).await;
+            world.settle().await;
+            only_set(world, AsideReason::Moved).await;
+            world.spread().await;
+            if is_away {
+                world.kill(0).await;
+            }
+            world.delete().await;
+            world.wait_until_gone().await;
+            world.undelete().await;
+            world.pass(3 * retention).await;
+            if is_away {
+                world.run(0);
+            }
+            world.pass(3 * retention).await;
+            assert!(world.doc().pending_fill().is_some(), "only a start restores from the store");
+            let set = only_set(world, AsideReason::Moved).await;
+            let found = world.files_on(set.server, &set.disks[0].name);
+            assert_eq!(found, files(&[("work", "thesis")]));
+        });
+    }
+}
+
+#[test]
 fn a_request_for_a_set_ends_if_it_has_missed_a_share() {
     play(12, async |world| {
         rename_volume(world).await;

@@ -23,12 +23,19 @@ pub(super) fn is_reattached(context: &Context, volume: &Volume, engine: Uuid) ->
 }
 
 /// Returns the ids that a deleted space has got by being undeleted, the latest last.
-pub(super) fn later_ids(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = Id<Space>> {
+fn later_ids(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = Id<Space>> {
     let after = move |id: &Id<Space>| {
         let next = Doc::<Space>::successor_id(*id);
         (replica.get(next).is_some() || replica.tombstone(next).is_some()).then_some(next)
     };
     successors(after(&space), after)
+}
+
+/// Returns whether a deleted space lives under a later id, or can still return from one.
+pub(super) fn has_heir(context: &Context, space: Id<Space>) -> bool {
+    let replica = &context.replica;
+    later_ids(replica, space)
+        .any(|id| replica.get(id).is_some() || !has_retention_ended(context, id))
 }
 
 /// Returns whether a space is deleted, and this server has stopped it and backed it up.
@@ -72,7 +79,9 @@ pub(super) fn is_given_up(context: &Context, volume: &Doc<Volume>) -> bool {
     let Ok(space) = context.replica.last_state(volume.space) else { return false };
     // The home of each copy has a retention of its own.
     let has_copies = space.is_some_and(|space| space.copies.len() > 1);
-    is_gone(context, volume.space) && (!has_copies || has_retention_ended(context, volume.space))
+    is_gone(context, volume.space)
+        && (!has_copies || has_retention_ended(context, volume.space))
+        && (volume.cache || !has_heir(context, volume.space))
 }
 
 /// Like [`has_retention_ended`], for the moment of a removal: a backup that has shortened the retention must still exist.

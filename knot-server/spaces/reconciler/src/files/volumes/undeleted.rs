@@ -16,8 +16,8 @@ use knot_facts::{
 use knot_records::VolumeStatus;
 
 use super::{
-    change,
-    retained::{has_retention_ended, is_gone, is_reattached, later_ids},
+    change, names,
+    retained::{has_heir, is_gone, is_reattached},
     status, twins,
 };
 use crate::{context::Context, files::origins};
@@ -65,10 +65,9 @@ pub(super) async fn pass_to_undeleted(context: &Context) -> Result<(), EditError
 pub(super) fn is_left_behind(context: &Context, volume: &Doc<Volume>) -> bool {
     let Context { replica, me, .. } = context;
     let engine = engine_id(volume.id(), volume, replica.deleted(volume.space).as_deref());
-    let can_use_it = |id| replica.get(id).is_some() || !has_retention_ended(context, id);
     !volume.cache
         && twins::is_here(context, volume.id(), engine)
-        && later_ids(replica, volume.space).any(can_use_it)
+        && has_heir(context, volume.space)
         && !is_reattached(context, volume, engine)
         && Facts::read(&Coverage::read(replica), volume.space, *me)
             .is_none_or(|facts| facts.has_unsaved_files())
@@ -94,22 +93,31 @@ pub(crate) async fn pass_to(context: &Context, space: Id<Space>) -> Result<(), E
     pass_to_undeleted(context).await
 }
 
-/// Gives an undeleted space a document for each volume that is [left behind](is_left_behind) or [replaced](is_replaced)
-/// under the id `from`.
+/// Gives an undeleted space a document for each volume that has archives under the id `from`, or that is
+/// [left behind](is_left_behind) or [replaced](is_replaced) there. Only a document lets the space list those files.
 async fn declare_left_behind(
     context: &Context,
     from: Id<Space>,
     space: Id<Space>,
 ) -> Result<(), EditError> {
     let replica = &context.replica;
-    for old in volumes_of(replica, from) {
+    let mut all = volumes_of(replica, from);
+    all.retain(|old| {
+        !status(context, old.id()).archived.is_empty()
+            || is_left_behind(context, old)
+            || is_replaced(context, old)
+    });
+    // The last home may have deleted the documents while this server was away.
+    let is_held =
+        |old: &Doc<Volume>| old.space == from && names(status(context, old.id())).next().is_some();
+    all.extend(replica.all_deleted::<Volume>().into_iter().filter(is_held));
+    for old in all {
         let id = Volume::id_of(space, &old.name);
-        let is_new = replica.get(id).is_none() && replica.tombstone(id).is_none();
-        let is_due = is_new
-            && !old.keep
-            && old.is_declared(old.id())
-            && (is_left_behind(context, &old) || is_replaced(context, &old));
-        if !is_due {
+        // The home must wait for the document that the undelete has written.
+        let is_new = replica.get(space).is_some_and(|new| !new.given_volumes.contains(&id))
+            && replica.get(id).is_none()
+            && replica.tombstone(id).is_none();
+        if !is_new || old.keep || old.cache || !old.is_declared(old.id()) {
             continue;
         }
         let put = replica.put(id, Author::Server(context.me), move |edit| {
