@@ -6,6 +6,7 @@ mod aside;
 mod audience;
 mod backups;
 mod basis;
+mod disk;
 mod files;
 mod keeper;
 mod notices;
@@ -17,13 +18,14 @@ mod systems;
 mod volume;
 mod workspace;
 
-pub use aside::{AsideReason, AsideRecord, AsideSet};
+pub use aside::{AsideReason, AsideRecord, AsideSet, Saving};
 pub use audience::Audience;
 pub use backups::{
     BackupCommands, BackupFailure, BackupProgress, BackupReason, Shortage, Snapshot, SnapshotGaps,
     SpaceBackups,
 };
 pub use basis::StartBasis;
+pub use disk::DiskRecord;
 pub use files::{FilesStatus, Incoming, Stage};
 pub use keeper::KeeperStatus;
 pub use notices::{

@@ -88,9 +88,10 @@ pub(crate) async fn archive_left_behind(
             _ => None,
         });
         if let Some((_, name)) = names.max() {
-            origins::note_home(context, id, &name).await?;
-            let _guard = context.volumes.lock().await;
+            let guard = context.volumes.lock().await;
             origins::note_left(context, id, &name).await?;
+            drop(guard);
+            origins::note_home(context, id, &name).await?;
         }
         offer(context, id, false).await?;
     }
@@ -104,7 +105,7 @@ pub(crate) async fn take_into_use(context: &Context, space: Id<Space>) -> Result
 }
 
 /// Passes on the retained directories of undeleted spaces, and stops offering those whose retention has ended. The
-/// [sweeper](super::remains) removes them.
+/// [sweep](super::sweep) removes them.
 pub(super) async fn review(context: &Context, check: &mut BackupCheck) -> Result<(), EditError> {
     let replica = &context.replica;
     let Some(disk) = disk(context) else { return Ok(()) };

@@ -7,7 +7,7 @@ use knot_core::{
     model::{ObservedState, Space, SystemVolume, Volume},
     replica::{Doc, Replica},
 };
-use knot_facts::retention;
+use knot_facts::{indexes::volumes_of, retention, servers::is_removed};
 use knot_records::SpaceStatus;
 use uuid::Uuid;
 
@@ -23,12 +23,19 @@ pub(super) fn is_reattached(context: &Context, volume: &Volume, engine: Uuid) ->
 }
 
 /// Returns the ids that a deleted space has got by being undeleted, the latest last.
-pub(super) fn later_ids(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = Id<Space>> {
+fn later_ids(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = Id<Space>> {
     let after = move |id: &Id<Space>| {
         let next = Doc::<Space>::successor_id(*id);
         (replica.get(next).is_some() || replica.tombstone(next).is_some()).then_some(next)
     };
     successors(after(&space), after)
+}
+
+/// Returns whether a deleted space lives under a later id, or can still return from one.
+pub(super) fn has_heir(context: &Context, space: Id<Space>) -> bool {
+    let replica = &context.replica;
+    later_ids(replica, space)
+        .any(|id| replica.get(id).is_some() || !has_retention_ended(context, id))
 }
 
 /// Returns whether a space is deleted, and this server has stopped it and backed it up.
@@ -46,6 +53,35 @@ pub(super) fn has_retention_ended(context: &Context, space: Id<Space>) -> bool {
     let Context { replica, options, .. } = context;
     is_gone_for(context, space, retention::minimum(replica, options, space))
         && is_gone_for(context, space, retention::of(replica, options, space))
+}
+
+/// Returns whether the retention of a space has ended, here and on its last home, under each id that it has had since.
+pub(super) fn has_ended(context: &Context, space: Id<Space>) -> bool {
+    let is_over = |id| {
+        is_gone(context, id)
+            && has_retention_ended(context, id)
+            && !is_retained_elsewhere(context, id)
+    };
+    is_over(space) && later_ids(&context.replica, space).all(is_over)
+}
+
+fn is_retained_elsewhere(context: &Context, space: Id<Space>) -> bool {
+    let Ok(last) = context.replica.last_state(space) else { return true };
+    last.is_some_and(|last| !is_removed(&context.replica, last.placement.server))
+        && !volumes_of(&context.replica, space).is_empty()
+}
+
+/// Returns whether the space of a deleted volume has no further use for any of its files.
+pub(super) fn is_given_up(context: &Context, volume: &Doc<Volume>) -> bool {
+    if !volume.is_declared(volume.id()) {
+        return true;
+    }
+    let Ok(space) = context.replica.last_state(volume.space) else { return false };
+    // The home of each copy has a retention of its own.
+    let has_copies = space.is_some_and(|space| space.copies.len() > 1);
+    is_gone(context, volume.space)
+        && (!has_copies || has_retention_ended(context, volume.space))
+        && (volume.cache || !has_heir(context, volume.space))
 }
 
 /// Like [`has_retention_ended`], for the moment of a removal: a backup that has shortened the retention must still exist.

@@ -1,20 +1,21 @@
 //! The checks after the end of the faults.
 //!
-//! 1. Without any request, each space comes to rest, and a keeper gets its last files. Its `history` is still there.
+//! 1. Without any request, each space comes to rest, and a keeper gets its last files.
+//!    Its `history` and its `sets` are still there.
 //!    No space stays late, and no backup counts that `harms` have destroyed.
 //!    No space stays paused, and each deletion is undone unless its time is over.
 //! 2. One more server loses its disk, and some of its spaces continue elsewhere. A single server is pruned instead.
 //! 3. Each space starts, unless a fault has destroyed its files. Then users must not be told that it is kept.
 //! 4. All spaces are deleted. A week later, some of them return with their files, and are deleted again.
-//! 5. After the 30 days, the engines have only the volumes that they report as orphans.
+//! 5. After the 30 days, the engines have nothing.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use knot_backups::{keepers::keeper_of, volumes::gaps};
 use knot_core::model::{DesiredState, ObservedState, Source};
 use knot_engine::{Instance, State};
 use knot_facts::backups::last_backup;
-use knot_records::{ServerStatus, Stage};
+use knot_records::Stage;
 use rand::seq::IndexedRandom as _;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -34,11 +35,7 @@ const UNDELETED: usize = 2;
 
 impl Lives<'_> {
     pub(super) async fn end(&mut self) {
-        self.mend_all().await;
-        self.world.story.add("the faults end");
-        self.world.pass(LINKING_TIME).await;
-        self.check_pauses().await;
-        self.come_to_rest().await;
+        self.end_faults().await;
         for life in 0..self.spaces.len() {
             self.turn_to(life);
             self.undelete(life).await;
@@ -50,8 +47,11 @@ impl Lives<'_> {
             if self.spaces[life].deleted.is_none() {
                 self.turn_to(life);
                 living.push((life, self.check_keeper().await));
+                self.wait_for_saved_sets().await;
             }
         }
+        self.check_disks().await;
+        self.check_saved_set().await;
         self.check_history().await;
         let lost = match self.kind {
             Kind::Single => self.prune_all(&living).await,
@@ -65,6 +65,7 @@ impl Lives<'_> {
                 running.push(life);
             }
         }
+        self.check_disks().await;
         for (life, _) in living {
             self.turn_to(life);
             self.delete(life).await;
@@ -72,6 +73,15 @@ impl Lives<'_> {
         let undeleted = running.sample(&mut self.rng, UNDELETED).copied().collect();
         self.check_undeletes(undeleted).await;
         self.check_removal().await;
+    }
+
+    /// Ends all faults, and waits until each space is at rest.
+    pub(super) async fn end_faults(&mut self) {
+        self.mend_all().await;
+        self.world.story.add("the faults end");
+        self.world.pass(LINKING_TIME).await;
+        self.check_pauses().await;
+        self.come_to_rest().await;
     }
 
     async fn check_undeletes(&mut self, lives: Vec<usize>) {
@@ -104,7 +114,7 @@ impl Lives<'_> {
         None
     }
 
-    fn turn_to(&mut self, life: usize) {
+    pub(super) fn turn_to(&mut self, life: usize) {
         self.world.space = self.spaces[life].id;
         self.world.story.turn_to(Some(self.world.space.uuid()));
     }
@@ -186,7 +196,10 @@ impl Lives<'_> {
         }
         for &server in self.kind.servers() {
             let what = format!("an empty engine on {}", NAMES[server]);
-            self.world.until(&what, |world| world.has_only_orphans(server).then_some(())).await;
+            let is_empty = |world: &World| {
+                world.engines[server].instances().is_empty() && world.volumes(server).is_empty()
+            };
+            self.world.until(&what, |world| is_empty(world).then_some(())).await;
         }
     }
 
@@ -226,15 +239,6 @@ impl Lives<'_> {
 }
 
 impl World {
-    /// Returns whether an engine has nothing but the volumes that its server reports as orphans.
-    fn has_only_orphans(&self, server: usize) -> bool {
-        let id = self.id(server);
-        let status: ServerStatus = self.replica().record(id.document(), id).unwrap();
-        let is_reported =
-            |volume: &PathBuf| status.orphan_volumes.iter().any(|(_, name)| volume.ends_with(name));
-        self.engines[server].instances().is_empty() && self.volumes(server).iter().all(is_reported)
-    }
-
     /// Returns whether the space has reached its desired state, or has failed with a cause. Engines and records agree.
     fn is_at_rest(&self) -> bool {
         let (space, status) = (self.doc(), self.status());
