@@ -1,5 +1,6 @@
 //! The rules for spaces and their volumes. The API, the pages, ports and the SSH gateway share them.
 
+mod backup_access;
 pub mod backups;
 pub mod before_share;
 pub mod confined;

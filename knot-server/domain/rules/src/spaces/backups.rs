@@ -25,7 +25,8 @@ use knot_server_state::{
 
 use self::paths::Paths;
 use super::{
-    before_share, change, duplicate, former_owners, keeper_reach,
+    backup_access::check_owner,
+    before_share, change, duplicate, keeper_reach,
     lifecycle::{self, Created, FirstFiles},
     newer_work,
     place::Wish,
@@ -181,18 +182,6 @@ fn confirm_restore(
     Ok((caller, space))
 }
 
-/// Returns an error if the caller may no longer have the backup of a space with which a new space begins.
-pub(super) fn confirm_source(
-    app: &App,
-    caller: &Caller,
-    space: &Doc<Space>,
-    source: &SnapshotRef,
-) -> Result<(), Problem> {
-    let mut all = catalogue::of_space(&app.replica, space.id()).into_iter();
-    let found = all.find(|one| one.reference == *source);
-    found.map_or(Ok(()), |snapshot| check_owner(app, caller, space, snapshot).map(drop))
-}
-
 /// Restores a backup into a new space with the same template, parameters and repository.
 pub async fn restore_as(
     app: &App,
@@ -336,35 +325,6 @@ fn find(app: &App, caller: &Caller, space: &Doc<Space>, key: &str) -> Result<Sna
 fn ambiguous(key: &str) -> Problem {
     let detail = format!("several backups begin with `{key}`: use more digits");
     Problem::new(Code::AmbiguousName, detail)
-}
-
-/// Refuses a backup from before a share or a gift, which can have deleted files. Unless it has newer work, a keeper has
-/// a former owner's backup only for a recovery.
-fn check_owner(
-    app: &App,
-    caller: &Caller,
-    space: &Doc<Space>,
-    snapshot: Snapshot,
-) -> Result<Snapshot, Problem> {
-    if newer_work::of(app, space, &snapshot).is_some() {
-        return newer_work::check_owner(app, caller, space, &snapshot).map(|()| snapshot);
-    }
-    before_share::check_backup(caller, space, &snapshot)?;
-    let (is_allowed, remedy) = match keeper_of(&snapshot.reference) {
-        Some(_) => (snapshot.owner.is_none_or(|owner| owner == space.owner()), ""),
-        None => (
-            !former_owners::is_withheld(&app.replica, Some(caller), space, &snapshot),
-            "ask an admin for its files, or ",
-        ),
-    };
-    if is_allowed {
-        return Ok(snapshot);
-    }
-    let name = &space.name;
-    let detail = format!(
-        "cannot open the backup: {name} had another owner then; {remedy}write a new one with `knot backup now {name}`"
-    );
-    Err(Problem::new(Code::NotFound, detail))
 }
 
 fn check_home(app: &App, space: &Space) -> Result<(), Problem> {

@@ -32,7 +32,7 @@ use knot_templates::template_file::notation::is_sealed;
 use uuid::Uuid;
 
 use super::{
-    backups, confined, lifetime, new_names, parameters, place,
+    backup_access, confined, lifetime, new_names, parameters, place,
     quota::{self, Change},
     repository::{self, Source},
     start::template_heads,
@@ -257,7 +257,9 @@ fn check_origin(
         return Err(Problem::new(Code::Forbidden, detail));
     }
     match files {
-        Some(FirstFiles::Snapshot(source)) => backups::confirm_source(app, caller, &now, source),
+        Some(FirstFiles::Snapshot(source)) => {
+            backup_access::confirm_source(app, caller, &now, source)
+        }
         Some(FirstFiles::Original(_)) | None => Ok(()),
     }
 }
