@@ -161,6 +161,7 @@ async fn read(
             BackupContent::File(files::show(&entry), changes, versions)
         }
     };
+    found.confirm(app, caller).await?;
     let (id, in_space) = (found.snapshot.reference.id.clone(), found.paths.shown(&found.path));
     Ok(OpenedBackup { id, path, in_space, steps, content })
 }
