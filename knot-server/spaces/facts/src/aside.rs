@@ -78,12 +78,11 @@ impl Disk {
         self.targets(replica).into_iter().find(|one| one.name == *name)
     }
 
-    /// Returns the value of [`volume_restores`](struct@Space) that asks for this disk. Each gift and each share changes
-    /// it, so the home carries out no request that has missed one.
+    /// Returns the value of [`volume_restores`](struct@Space) that asks for this disk. Each gift changes it, so the home
+    /// carries out no request that has missed one.
     pub fn reference(&self, space: &Space) -> SnapshotRef {
-        let shares = space.share_numbers.values().copied();
-        let audience = shares.fold(space.ownership.term, u64::saturating_add);
-        SnapshotRef { repository: REPOSITORY.to_owned(), id: format!("{}@{audience}", self.key()) }
+        let id = format!("{}@{}", self.key(), space.ownership.term);
+        SnapshotRef { repository: REPOSITORY.to_owned(), id }
     }
 
     /// Returns whether it is one of the archives that a copy of a space has left.

@@ -30,6 +30,7 @@ pub mod pauses;
 pub mod persistence;
 pub mod placement;
 pub mod port_variables;
+pub mod put_away;
 pub mod rendezvous;
 pub mod reserved;
 pub mod resolved_template;

@@ -53,6 +53,9 @@ pub struct AsideSet {
     /// none, because it can include older sets.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub guests: BTreeMap<Id<User>, u64>,
+    /// Whether the space had guests then, or could have a program that one has left behind.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_shared: bool,
     /// The time of the event, by the server's clock.
     pub time: Option<Timestamp>,
     /// The last generation that can have used them.

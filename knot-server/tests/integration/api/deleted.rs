@@ -224,6 +224,26 @@ async fn an_undelete_takes_an_outdated_backup_only_after_the_retention_and_says_
 }
 
 #[tokio::test]
+async fn a_space_that_was_undeleted_from_an_outdated_backup_is_shared_only_after_a_start() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    server.create_user("bert").await;
+    let space = root.create_space("app", "rust").await;
+    let stored = Stored::create(&server).await;
+    stored.give_to(&server, &space).await;
+    root.delete("/spaces/app").await.ok();
+    let generation = Generation { term: 1, n: 1 };
+    let status = |state| SpaceStatus { state, generation, ..SpaceStatus::default() };
+    server.publish_status(&space, status(ObservedState::Gone)).await;
+    let done = root.post("/spaces/app/undelete", json!({})).await.ok();
+    let share = async || root.post("/spaces/app/shares", json!({"user": "bert"})).await;
+    share().await.problem("not_running");
+    server.publish_status(done["id"].as_str().unwrap(), status(ObservedState::Stopped)).await;
+    share().await.ok();
+}
+
+#[tokio::test]
 async fn an_undelete_passes_over_the_backup_of_a_stop_if_the_files_have_changed_since() {
     let server = start_server().await;
     let root = server.root().await;

@@ -109,9 +109,11 @@ impl Things {
             // The peer may have missed the restore, or the start after it.
             let is_blind = via == Via::Peer && self.past.partition.is_some();
             let was_restored = model.known.has(subject, |verb| matches!(verb, Verb::Restore(_)));
+            // An undelete with an outdated backup counts as a restore.
+            let is_outdated = thing.unsure_files.is_some() && (is_blind || thing.run.is_none());
             match may {
                 true => !thing.is_unchecked || is_blind || thing.unsure_files.is_some(),
-                false => !thing.is_unchecked && !(is_blind && was_restored),
+                false => !(thing.is_unchecked || is_outdated || (is_blind && was_restored)),
             }
         };
         match verb {

@@ -1,15 +1,15 @@
 //! Withholds from a guest what a space had before the share: its owner may have tidied up for that guest.
 
-use knot_backups::volumes::{audience::Readers, lineage};
+use knot_backups::volumes::audience::{Readers, is_present};
 use knot_core::{
     id::{Id, ServerId},
-    model::{Source, Space, SystemVolume, User, Volume},
-    replica::Doc,
+    model::{Space, SystemVolume, User, Volume},
+    replica::{Doc, Replica},
     schema::Edit,
 };
 use knot_facts::{
-    aside::{self, Disk},
     indexes::volumes_of,
+    put_away::{is_put_away, last_set, returning},
 };
 use knot_records::{Snapshot, SpaceStatus};
 use knot_server_state::{
@@ -58,15 +58,10 @@ pub(super) fn check_attach(
     space: &Doc<Space>,
     volume: &Doc<Volume>,
 ) -> Result<(), Problem> {
-    // A volume gets this field from its first space, and is empty until then.
-    if !volume.fields().contains_key(Volume::space.key()) {
+    if !is_put_away(volume) {
         return Ok(());
     }
-    let is_it = |disk: &Disk| {
-        disk.is_unused && disk.volume.as_ref().is_some_and(|one| one.id() == volume.id())
-    };
-    let mut sets = aside::of(&app.replica, space).into_iter();
-    let set = sets.find(|one| one.disks.iter().any(is_it)).map(|one| one.set).unwrap_or_default();
+    let set = last_set(&app.replica, space.id(), &volume.tree(volume.id()));
     let action = format!("attach {} to", volume.name);
     check_guests(space, Readers::from(&set), &action, "attach a new volume")
 }
@@ -96,10 +91,9 @@ pub(super) fn ended_by_recovery(
     space: &Space,
     snapshot: &Snapshot,
 ) -> Vec<Id<User>> {
-    match space.pending_fill() {
-        // These are the present files of the space.
-        Some(Source::Snapshot(awaited)) if *awaited == snapshot.reference => Vec::new(),
-        _ => Readers::from(snapshot).excluded_guests(id, space),
+    match is_present(id, space, snapshot) {
+        true => Vec::new(),
+        false => Readers::from(snapshot).excluded_guests(id, space),
     }
 }
 
@@ -125,14 +119,27 @@ pub(super) fn check_restored(app: &App, space: &Doc<Space>, who: &str) -> Result
 
 /// Returns whether a space has not run since a restore.
 pub(super) fn has_unseen_restore(app: &App, space: &Doc<Space>) -> bool {
-    let replica = &app.replica;
-    let mut runs = lineage::ids(replica, space.id()).flat_map(|id| replica.all_records(id));
-    let is_later = |(_, status): (_, SpaceStatus)| status.generation.term >= space.restore_term;
     // Release 0.4.0 has written its requests there.
-    let is_requested = volumes_of(replica, space.id()).iter().any(|one| !one.replaces.is_empty());
-    is_requested
-        || !space.volume_restores.is_empty()
-        || (space.restore_term > 0 && !runs.any(is_later))
+    let is_requested =
+        volumes_of(&app.replica, space.id()).iter().any(|one| !one.replaces.is_empty());
+    is_requested || !space.volume_restores.is_empty() || has_unseen_backup(&app.replica, space)
+}
+
+/// Returns whether all files of a space were replaced by earlier ones, and it has not run since. It may be deleted.
+pub(crate) fn has_unseen_backup(replica: &Replica, space: &Doc<Space>) -> bool {
+    let is_later = |(_, status): (_, SpaceStatus)| status.generation.term >= space.restore_term;
+    space.restore_term > 0 && !replica.all_records(space.id()).into_iter().any(is_later)
+}
+
+/// Refuses to share a space whose next start mounts a volume with earlier files. Its home would refuse that start.
+pub(super) fn check_attached(app: &App, space: &Doc<Space>, who: &str) -> Result<(), Problem> {
+    let Some(volume) = returning(&app.replica, space.id(), space).pop() else { return Ok(()) };
+    let detail = format!(
+        "{} has not started since the volume {} was attached, so {who} could get earlier files: start or restart the \
+         space and check its files, or detach the volume",
+        space.name, volume.name
+    );
+    Err(Problem::new(Code::NotRunning, detail))
 }
 
 /// Refuses a guest all archives and dropped volumes, even if a role lets that guest change the space's volumes.

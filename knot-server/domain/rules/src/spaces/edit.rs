@@ -250,6 +250,7 @@ pub async fn share(
     let id = user.id();
     if !space.is_shared_with(id) {
         before_share::check_restored(app, &space, &user.name)?;
+        before_share::check_attached(app, &space, &user.name)?;
     }
     note_document(&app.replica, "recipient", id);
     let (maker, takeovers) = (Maker::of(app, caller)?, user.takeover_count());

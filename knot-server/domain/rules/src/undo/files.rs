@@ -4,7 +4,7 @@ use std::fmt;
 
 use knot_backups::{
     keepers::keeper_of,
-    volumes::{audience::is_private, catalogue},
+    volumes::{audience::is_private, catalogue, gaps},
 };
 use knot_core::{
     id::ServerId,
@@ -87,12 +87,13 @@ impl Files {
         plan.notes.push(format!("The space is stopped. Files: {self}."));
         match self {
             Self::Backup(snapshot) => {
-                if lacks_last_backup(replica, &plan.old) {
+                let all = catalogue::of_space(replica, snapshot.space);
+                let lacks_last = lacks_last_backup(replica, &plan.old);
+                if lacks_last {
                     let note = "No backup followed its last use, so later changes are missing.";
                     plan.notes.push(note.to_owned());
                 }
                 if !snapshot.is_complete() {
-                    let all = catalogue::of_space(replica, snapshot.space);
                     let effect = incomplete::effect_on(&plan.document().name, &snapshot, &all);
                     plan.notes.push(format!("The backup is incomplete: {effect}."));
                 }
@@ -101,6 +102,11 @@ impl Files {
                     plan.notes.push(note.to_owned());
                 }
                 restore(replica, plan, Source::Snapshot(snapshot.reference.clone()));
+                // Like a restore, an outdated backup brings deleted files back.
+                if lacks_last || gaps::passed_over(&snapshot, &all, &plan.old.name).is_some() {
+                    let term = plan.document().placement.term;
+                    set(&mut plan.fields, Space::restore_term, term);
+                }
                 plan.backup = Some(Box::new(snapshot));
             }
             Self::Volumes { volumes, .. } => {

@@ -14,9 +14,12 @@ use super::{
     grants,
     undelete::{Plan, Undeletable, UndeleteError},
 };
-use crate::accounts::{
-    keys,
-    provider_accounts::{self, Provided as _},
+use crate::{
+    accounts::{
+        keys,
+        provider_accounts::{self, Provided as _},
+    },
+    spaces::before_share,
 };
 
 /// The fields that an undeleted space keeps. The others are [grants](super::grants), or requests to the home of the
@@ -50,6 +53,9 @@ impl Undeletable for Space {
         needs(replica, space.owner())?;
         needs(replica, space.template)?;
         plan.fields.retain(|key, _| SPACE_FIELDS.contains(&field_of(key)));
+        if !before_share::has_unseen_backup(replica, &plan.old) {
+            plan.fields.remove(Self::restore_term.key());
+        }
         set(&mut plan.fields, Self::desired, DesiredState::Stopped);
         let is_taken = |name: &str| names::spaces::is_taken(replica, space.owner(), name, None);
         plan.choose_name(&space.name, is_taken);

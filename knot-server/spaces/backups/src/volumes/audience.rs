@@ -76,9 +76,12 @@ fn is_chosen(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool
         && (space.pending_fill().is_some() || is_origin())
 }
 
-/// Returns whether a snapshot began after the present share of a space with a user.
-pub fn follows_share(space: &Doc<Space>, guest: Id<User>, snapshot: &Snapshot) -> bool {
-    Readers::from(snapshot).have_share(space.id(), space, guest)
+/// Returns whether a new or undeleted space still waits for this snapshot as its first files. Any share is then a share of
+/// these files.
+pub fn is_present(id: Id<Space>, space: &Space, snapshot: &Snapshot) -> bool {
+    snapshot.space != id
+        && space.restore_term <= space.filled.term
+        && matches!(space.pending_fill(), Some(Source::Snapshot(one)) if *one == snapshot.reference)
 }
 
 /// Returns whether a space of `user` that was created from a snapshot may get files of an `earlier` one too.

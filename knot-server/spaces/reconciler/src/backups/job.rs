@@ -430,7 +430,11 @@ impl Backup<'_> {
         let has_started = started.n > 0 && started.term >= facts.space.volumes_reset_at.term;
         let is_old = |tree| files::volumes::is_old(&context.replica, facts.id, tree);
         let trees = Vec::from_iter(self.tally.listings.lock().keys().cloned());
-        self.reason == BackupReason::Archived || !has_started || trees.iter().any(is_old)
+        let returning = knot_facts::put_away::returning(&context.replica, facts.id, &facts.space);
+        self.reason == BackupReason::Archived
+            || !has_started
+            || trees.iter().any(is_old)
+            || !returning.is_empty()
     }
 
     /// Returns the keeper if it has failed. The choice has its own patience with absent keepers, but a user has none.

@@ -67,6 +67,7 @@ pub(super) async fn note_set(
         owner: Some(space.owner()),
         space: space.id(),
         guests: knot_facts::guests::entitled(&context.replica, space.id(), space),
+        was_shared: knot_facts::guests::hides_old_files(space),
         time: Some(context.replica.now()),
         last_used: last_use(&record::read(context, space.id())),
         disks,

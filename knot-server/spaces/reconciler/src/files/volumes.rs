@@ -43,6 +43,7 @@ use self::{last_backup::BackupCheck, undeleted::pass_to_undeleted};
 pub(crate) use self::{
     mount::{mark_dropped, mount},
     retained::is_gone,
+    returning::check_guests,
     trees::{
         attach_copy, declare, declare_filled, discard_declared, forget, incoming, is_old,
         is_recorded, mark_as_cache, note_image_path, note_service, note_successor, replace,
@@ -211,6 +212,7 @@ async fn apply_documents(
             continue;
         }
         archives::compare(context, &volume, spec.id, platform, engine_volumes).await?;
+        returning::mark(context, id).await?;
         if volume.dropped && volume.discard.contains(&spec.id.to_string()) {
             if status(context, id).engine_id == Some(spec.id.to_string())
                 || remains::has_returned(context, id, spec.id, engine_volumes)

@@ -217,7 +217,11 @@ impl Engine<'_> {
             if let (Some(Source::Snapshot(reference)), _) | (_, Some(Snapshot { reference, .. })) =
                 (edit.pending_fill().cloned(), snapshot)
             {
-                Space::replace_volumes(edit, placement, Source::Snapshot(reference));
+                let source = Source::Snapshot(reference);
+                if edit.pending_fill() != Some(&source) {
+                    edit.set(Space::restore_term, placement.term);
+                }
+                Space::replace_volumes(edit, placement, source);
             }
         };
         self.edit(space, place).await

@@ -39,6 +39,7 @@ mod moments;
 mod moves;
 mod power_cuts;
 mod restored;
+mod shares;
 mod spaces;
 mod store;
 mod transfers;

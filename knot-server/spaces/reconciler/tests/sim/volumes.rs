@@ -85,19 +85,31 @@ fn a_template_gives_a_guest_no_volume_that_was_dropped_before_the_share() {
         world.declare(&[("other", "/other")]).await;
         world.restart_space().await;
         world.stop().await;
-        world.share(Id::from_uuid(Uuid::from_u128(7))).await;
+        let guest = Id::from_uuid(Uuid::from_u128(7));
+        world.share(guest).await;
         world.declare(&[("data", "/data")]).await;
         for home in [0, 1] {
             if home != world.home() {
                 world.move_to(home).await;
             }
             let cause = world.try_start().await.unwrap_err();
-            assert!(cause.contains("`knot volume attach dev:data dev /data`"), "{cause}");
+            let advice =
+                "end the shares, then attach it with `knot volume attach dev:data dev /data`";
+            assert!(cause.contains(advice), "{cause}");
             world.stop().await;
         }
         world.oracle.lock().chosen(world.space.uuid(), files(&[("work", "private")]));
+        // A server that has missed the share accepts this request.
+        world
+            .until("the mark", |world| world.volume_status("data", 1).put_away.then_some(()))
+            .await;
         world.attach("data", "/data").await;
+        world.spread().await;
+        let cause = world.try_start().await.unwrap_err();
+        assert!(cause.contains("mounting the attached volume data failed"), "{cause}");
+        world.unshare(guest).await;
         world.try_start().await.unwrap();
+        world.share(guest).await;
 
         // The guest has had this volume, so it returns by itself.
         world.declare(&[("data", "/data"), ("new", "/new")]).await;

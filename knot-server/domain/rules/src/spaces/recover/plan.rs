@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use knot_api::{RecoverSpace, Recovery, size};
 use knot_backups::{
     keepers::keeper_of,
-    volumes::{catalogue, gaps},
+    volumes::{audience::is_present, catalogue, gaps},
 };
 use knot_core::{
     clock::Timestamp,
@@ -105,7 +105,9 @@ impl Plan {
                 for guest in before_share::ended_by_recovery(self.space, edit, &snapshot) {
                     grants::end(edit, Grant::Share(guest));
                 }
-                edit.set(Space::restore_term, placement.term);
+                if !is_present(self.space, edit, &snapshot) {
+                    edit.set(Space::restore_term, placement.term);
+                }
                 Space::recover_volumes(edit, placement, Some(Source::Snapshot(snapshot.reference)))
             }
             // The old home may have started the space unseen.

@@ -13,12 +13,15 @@ use knot_core::{
     schema::Edit,
 };
 use knot_engine::{Driver, VolumeSpec};
-use knot_facts::{aside, failure::Failure, indexes::volumes_of, volumes::engine_id};
+use knot_facts::{
+    aside, failure::Failure, indexes::volumes_of, put_away::last_set, volumes::engine_id,
+};
 use knot_records::{AsideReason, VolumeStatus};
 use uuid::Uuid;
 
 use super::{
-    change, clear_status, declare, discard_declared, missing::has_files, record_volume, spec,
+    change, clear_status, declare, discard_declared, missing::has_files, record_volume,
+    returning::check_guests, spec,
 };
 use crate::{
     context::Context,
@@ -119,6 +122,10 @@ pub(crate) async fn take_back(
     let listed = driver.list_volumes().await?;
     let mut sets = aside::of(replica, space);
     sets.retain(|one| one.server == context.me);
+    let is_wanted = |disk: &aside::Disk| wanted.values().any(|one| *one == disk.reference(space));
+    for one in sets.iter().filter(|one| one.disks.iter().any(is_wanted)) {
+        check_guests(context, space.id(), &one.set)?;
+    }
     let mut disks = Vec::from_iter(sets.into_iter().flat_map(|one| one.disks));
     let (mut exchanges, mut replaced) = (Vec::new(), BTreeSet::new());
     for (name, reference) in wanted {
@@ -131,7 +138,7 @@ pub(crate) async fn take_back(
             exists.then_some((disk.volume?.id(), disk.is_unused, target, engine))
         });
         let Some((source, is_unused, target, engine)) = found else {
-            let why = "the chosen files are no longer on the space's home, or the request is older than a share or a gift";
+            let why = "the chosen files are no longer on the space's home, or the request is older than a gift";
             return Err(Failure(why.to_owned()));
         };
         if has_files(context, space, &target) {
@@ -209,7 +216,8 @@ pub(crate) async fn create(
 }
 
 /// Fulfils the requests of release 0.4.0 to reattach dropped volumes, before a start mounts the volumes that are `used`. A request that
-/// no longer fits ends, and its volume stays as it is. A replaced volume in which the engine sees nothing is deleted.
+/// no longer fits, or would give guests earlier files, ends, and its volume stays as it is. A replaced volume in which the
+/// engine sees nothing is deleted.
 pub(crate) async fn reattach(
     context: &Context,
     space: &Doc<Space>,
@@ -223,8 +231,16 @@ pub(crate) async fn reattach(
             && source.path.is_empty()
             && has_files(context, space, &source);
         let target = context.replica.get(Volume::id_of(space.id(), &source.replaces));
-        let target = target
+        let mut target = target
             .filter(|one| is_free && used.contains(&one.name) && one.platform == source.platform);
+        let set = last_set(&context.replica, space.id(), &source.tree(source.id()));
+        if let Err(Failure(why)) = check_guests(context, space.id(), &set)
+            && target.take().is_some()
+        {
+            let names = [source.replaces.clone()];
+            let notice = notices::volumes_not_restored(&names, &why);
+            record::warn(context, space.id(), notice).await?;
+        }
         let (is_due, volumes_reset_at) = (target.is_some(), space.volumes_reset_at);
         let mut batch = Batch::new(Author::Server(context.me));
         batch.edit(source.id(), move |edit| {

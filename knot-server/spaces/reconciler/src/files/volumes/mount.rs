@@ -31,7 +31,7 @@ pub(crate) async fn mount(
     driver: &dyn Driver,
     spec: &mut InstanceSpec,
 ) -> Result<(), StartFailure> {
-    returning::check(context, space, template)?;
+    returning::admit(context, space, template).await?;
     for (name, path) in &template.volumes {
         let id = Volume::id_of(space.id(), name);
         let volume = context.replica.get(id).as_deref().cloned().unwrap_or_default();
@@ -121,7 +121,6 @@ pub(crate) async fn mark_dropped(
     for volume in all {
         let id = volume.id();
         if !volume.dropped {
-            returning::note_drop(context, space, id).await?;
             let edit = context.replica.edit(id, Author::Server(context.me), |edit| {
                 edit.set(Volume::dropped, true);
                 Ok(())

@@ -72,18 +72,16 @@ async fn restore(
     let (id, all) = (space.id(), catalogue::of_space(&context.replica, space.id()));
     let snapshot = all.iter().find(|one| one.reference == *reference);
     let snapshot = snapshot.ok_or_else(|| Failure("the backup no longer exists".to_owned()))?;
-    // The server that has taken the request may not have known of a share or a gift.
-    let may_have =
-        |guest| snapshot.owner == Some(guest) || audience::follows_share(space, guest, snapshot);
-    if audience::is_of_other_owner(space, snapshot) || !space.shared_with().all(may_have) {
-        return Err(Failure("the backup is older than a share or a gift of the space".to_owned()));
+    // The server that has taken the request may not have known of a gift.
+    if audience::is_of_other_owner(space, snapshot) {
+        return Err(Failure("the backup is older than a gift of the space".to_owned()));
     }
     let _permit = context.restores.acquire().await?;
     // No move has this placement. The plan discards its volumes if the restore is interrupted.
     let placement = Placement { term: 0, server: ServerId(Uuid::new_v4()) };
     let trees = Vec::from_iter(chosen.keys().cloned().map(Tree::Volume));
-    let reader = open_filled(context, id, snapshot).await?;
-    fill_from(&Transfer::new(context, id, placement), &reader, &trees).await?;
+    let opened = open_filled(context, id, snapshot).await?;
+    fill_from(&Transfer::new(context, id, placement), &opened, &trees).await?;
     context.helpers.interrupt(id).await;
     let Storage { template, .. } = Storage::of(context, id).await?;
     let filled =

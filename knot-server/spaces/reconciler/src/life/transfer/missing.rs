@@ -88,9 +88,9 @@ async fn restore(
     let id = space.id();
     // No move has this placement. The plan discards its volume if the restore is interrupted.
     let placement = Placement { term: 0, server: ServerId(Uuid::new_v4()) };
-    let reader = open_filled(context, id, snapshot).await?;
+    let opened = open_filled(context, id, snapshot).await?;
     let transfer = Transfer::new(context, id, placement).only_into(tree.clone());
-    fill_from(&transfer, &reader, std::slice::from_ref(source)).await?;
+    fill_from(&transfer, &opened, std::slice::from_ref(source)).await?;
     context.helpers.interrupt(id).await;
     let Storage { template, driver, .. } = Storage::of(context, id).await?;
     let volume = volumes::incoming(context, id, &template, tree, placement);

@@ -10,13 +10,13 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::HomeDirectory;
-use knot_facts::failure::Failure;
-use knot_records::Stage;
+use knot_facts::{aside, failure::Failure};
+use knot_records::{AsideSet, Stage};
 
 use super::{fill::Refusals, install, progress::Transfer};
 use crate::{
     context::{Context, attempt::AttemptError},
-    files::{self, Archived},
+    files::{self, Archived, volumes},
     record::{self, notices},
 };
 
@@ -33,15 +33,32 @@ pub(super) async fn restore(
     if archives.is_empty() {
         return Err(Failure("this server no longer has the files of that copy".to_owned()));
     }
+    check_guests(context, space, &archives)?;
     let transfer = Transfer::new(context, id, placement);
     let unreadable = transfer
         .report(transfer.fill(Refusals::Report, || write_all(&transfer, &archives)))
         .await?;
+    // A share may have arrived during the transfer.
+    check_guests(context, space, &archives)?;
     if let Some(first) = unreadable {
         record::warn(context, id, notices::files_unreadable(&first)).await?;
     }
     transfer.set_stage(Stage::Ready).await?;
     install(context, id, placement).await
+}
+
+/// Returns an error if a guest may not have one of these archives.
+fn check_guests(
+    context: &Context,
+    space: &Doc<Space>,
+    archives: &[Archived],
+) -> Result<(), Failure> {
+    let (sets, unknown) = (aside::of(&context.replica, space), AsideSet::default());
+    for archive in archives {
+        let found = sets.iter().find(|one| one.disks.iter().any(|disk| disk.name == archive.name));
+        volumes::check_guests(context, space.id(), found.map_or(&unknown, |one| &one.set))?;
+    }
+    Ok(())
 }
 
 fn archive_name(space: Id<Space>, tree: &Tree, copy: Placement) -> String {

@@ -44,7 +44,7 @@ pub(super) struct Transfer<'a> {
     /// The number of setbacks that arriving files have ended.
     resumptions: AtomicU32,
     /// The tree that gets the files, if there is only one and its source may have another name.
-    only_target: Option<Tree>,
+    pub(super) only_target: Option<Tree>,
 }
 
 impl<'a> Transfer<'a> {

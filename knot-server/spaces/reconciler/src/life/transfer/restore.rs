@@ -21,12 +21,46 @@ use super::{
 };
 use crate::{
     context::{Context, attempt::AttemptError},
-    files::{Files, Storage},
+    files::{Files, Storage, volumes},
     record::{self, notices},
 };
 
 /// Maximum number of items between the repository and the helper.
 const QUEUE_CAPACITY: usize = 64;
+
+/// A snapshot that is open for a restore.
+pub(super) struct Opened {
+    layers: Layers,
+    snapshot: Snapshot,
+    /// The earlier snapshots that fill its gaps.
+    sources: Vec<Snapshot>,
+}
+
+impl Opened {
+    /// Opens a snapshot without any earlier one.
+    async fn alone(backups: &Repositories, snapshot: Snapshot) -> Result<Self, Failure> {
+        let layers = backups.open(&snapshot.reference).await?.into();
+        Ok(Self { layers, snapshot, sources: Vec::new() })
+    }
+
+    /// Returns an error if a transfer of these trees would give a guest files from before a share.
+    fn check_guests(&self, transfer: &Transfer<'_>, trees: &[Tree]) -> Result<(), Failure> {
+        let Transfer { context, space: id, .. } = *transfer;
+        // A shared space starts without its old files.
+        let is_old = |tree: &Tree| volumes::is_old(&context.replica, id, tree);
+        if transfer.only_target.as_ref().is_some_and(is_old) {
+            return Ok(());
+        }
+        let space = context.replica.get(id);
+        if !space.is_some_and(|space| audience::is_present(id, &space, &self.snapshot)) {
+            volumes::check_guests(context, id, &self.snapshot)?;
+        }
+        if trees.iter().any(|tree| gaps::has_gap_in(&self.snapshot, tree.to_string().as_bytes())) {
+            self.sources.iter().try_for_each(|one| volumes::check_guests(context, id, one))?;
+        }
+        Ok(())
+    }
+}
 
 /// Gives a space the files that its document names, if it still lacks them.
 pub(crate) async fn restore(context: &Context, space: &Doc<Space>) -> Result<(), Failure> {
@@ -61,8 +95,8 @@ pub(crate) async fn restore(context: &Context, space: &Doc<Space>) -> Result<(),
 
 async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Result<(), Failure> {
     let Transfer { context, space, placement, .. } = *transfer;
-    let reader = open(context, space, snapshot).await?;
-    let mut trees = reader.trees();
+    let opened = open(context, space, snapshot).await?;
+    let mut trees = opened.layers.trees();
     let is_new = context.replica.get(space).is_some_and(|one| attached::origin(&one).is_some());
     trees.retain(|tree| is_new || belongs_to(context, space, tree));
     let platform = Storage::of(context, space).await?.driver.platform();
@@ -71,7 +105,7 @@ async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Re
             "the backup has a home directory, but platform `{platform}` has none"
         )));
     }
-    fill_from(transfer, &reader, &trees).await?;
+    fill_from(transfer, &opened, &trees).await?;
     transfer.set_stage(Stage::Ready).await?;
     install(context, space, placement).await
 }
@@ -79,9 +113,11 @@ async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Re
 /// Fills the new volumes of these trees from a snapshot. If that is damaged, a notice names the files that are left out.
 pub(super) async fn fill_from(
     transfer: &Transfer<'_>,
-    reader: &Layers,
+    opened: &Opened,
     trees: &[Tree],
 ) -> Result<(), Failure> {
+    opened.check_guests(transfer, trees)?;
+    let reader = &opened.layers;
     let fill = async {
         let filled = transfer.fill(Refusals::Report, || write_all(transfer, reader, trees)).await;
         if filled.is_ok() || !reader.has_met_damage() {
@@ -93,9 +129,11 @@ pub(super) async fn fill_from(
             let notice = notices::files_lost(tree, &losses);
             record::warn(transfer.context, transfer.space, notice).await?;
         }
-        Ok(())
+        Ok::<_, Failure>(())
     };
-    transfer.report(fill).await
+    transfer.report(fill).await?;
+    // A share may have arrived during the transfer.
+    opened.check_guests(transfer, trees)
 }
 
 /// Returns an access that waits for a store or a keeper, and shows the users of a space why.
@@ -108,12 +146,15 @@ async fn open(
     context: &Context,
     space: Id<Space>,
     snapshot: &SnapshotRef,
-) -> Result<Layers, Failure> {
+) -> Result<Opened, Failure> {
     let (backups, replica) = (patient(context, space), &context.replica);
     let among = |all: Vec<Snapshot>| all.into_iter().find(|one| one.reference == *snapshot);
     let listed =
         among(catalogue::of_space(replica, space)).or_else(|| among(catalogue::all(replica)));
-    let Some(listed) = listed else { return Ok(backups.open(snapshot).await?.into()) };
+    let Some(listed) = listed else {
+        let unknown = Snapshot { reference: snapshot.clone(), ..Snapshot::default() };
+        return Opened::alone(&backups, unknown).await;
+    };
     if !backups.has(snapshot).await? {
         let mut substitutes = catalogue::substitutes(replica, snapshot);
         retain_allowed(context, space, &listed, &mut substitutes);
@@ -140,7 +181,7 @@ pub(super) async fn open_filled(
     context: &Context,
     space: Id<Space>,
     snapshot: &Snapshot,
-) -> Result<Layers, Failure> {
+) -> Result<Opened, Failure> {
     let backups = patient(context, space);
     let mut all = catalogue::of_space(&context.replica, snapshot.space);
     retain_allowed(context, space, snapshot, &mut all);
@@ -150,7 +191,7 @@ pub(super) async fn open_filled(
         record::warn(context, space, notices::older_backup(snapshot.time, &why)).await?;
     }
     if snapshot.is_complete() {
-        return Ok(backups.open(&snapshot.reference).await?.into());
+        return Opened::alone(&backups, snapshot.clone()).await;
     }
     // An earlier keeper may be the lost home. The notice names the sources that remain.
     all.retain(|one| one.reference == snapshot.reference || is_within_reach(context, one));
@@ -163,7 +204,11 @@ pub(super) async fn open_filled(
     let effect = incomplete::effect(&context.replica, snapshot, &all);
     let notice = notices::incomplete_backup(snapshot.time, &effect);
     record::warn(context, space, notice).await?;
-    Ok(layers)
+    Ok(Opened {
+        layers,
+        snapshot: snapshot.clone(),
+        sources: sources.into_iter().cloned().collect(),
+    })
 }
 
 /// Returns `false` for a snapshot on a keeper that does not answer.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use knot_backups::volumes::audience::follows_share;
 use knot_core::{
     id::Id,
     model::{ObservedState, User},
@@ -103,7 +102,7 @@ fn a_backup_with_an_unused_volume_is_not_for_guests() {
         world.discard("other-old-1").await;
         world.spread().await;
         let without = world.back_up().await;
-        let is_open = [with, without].map(|one| follows_share(&world.doc(), guest, &one));
+        let is_open = [with, without].map(|one| world.is_for_guests(&one));
         assert_eq!(is_open, [false, true]);
     });
 }
@@ -119,7 +118,7 @@ fn only_a_backup_that_begins_after_a_share_names_it() {
         // The archive has the files from before the restore, whenever those were last used.
         world.restore(&after).await;
         let archive = world.wait_for_backup(BackupReason::Archived).await;
-        let is_open = [before, after, archive].map(|one| follows_share(&world.doc(), guest, &one));
+        let is_open = [before, after, archive].map(|one| world.is_for_guests(&one));
         assert_eq!(is_open, [false, true, false]);
     });
 }
@@ -140,7 +139,7 @@ fn a_backup_does_not_name_a_guest_who_has_no_right_at_that_time() {
         world.spread().await;
         settle_in(world, 2).await;
         let meanwhile = world.back_up().await;
-        let is_open = [before, meanwhile].map(|one| follows_share(&world.doc(), guest, &one));
+        let is_open = [before, meanwhile].map(|one| world.is_for_guests(&one));
         assert_eq!(is_open, [true, false]);
     });
 }

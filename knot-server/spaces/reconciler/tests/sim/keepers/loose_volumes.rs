@@ -8,10 +8,12 @@ use knot_core::{
     model::{Space, Volume},
 };
 use knot_facts::volumes::engine_id;
+use knot_records::VolumeStatus;
 
 use super::save_on_the_only_keeper;
 use crate::{
     engine::PLATFORM,
+    shares::{GUEST, assert_starts_only_unshared},
     world::{World, play},
 };
 
@@ -57,5 +59,27 @@ fn a_pruned_volume_returns_from_the_backup_of_its_former_space() {
         world.back_up().await;
         world.space = first;
         assert!(loose::kept(world.replica(), &world.backups()).is_empty());
+    });
+}
+
+#[test]
+fn a_shared_space_mounts_a_new_volume_but_none_that_was_detached() {
+    play(90, async |world| {
+        let (volume, space) = (Id::from_natural_key(&[b"extra"]), world.space);
+        world.share(GUEST).await;
+        attach(world, volume, space).await;
+        world.try_start().await.unwrap();
+        fs::write(world.mounts().unwrap()["/extra"].join("rows"), "rows").unwrap();
+        world.stop().await;
+        attach(world, volume, Id::default()).await;
+        let is_marked = |world: &World| {
+            world.replica().record::<VolumeStatus>(volume, world.id(0))?.put_away.then_some(())
+        };
+        world.until("the mark", is_marked).await;
+        attach(world, volume, space).await;
+        assert_starts_only_unshared(world).await;
+        assert_eq!(fs::read(world.mounts().unwrap()["/extra"].join("rows")).unwrap(), b"rows");
+        world.share(GUEST).await;
+        world.restart_space().await;
     });
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt as _;
 use knot_backups::{
     keepers::keeper_of,
-    volumes::{Error, Reader, catalogue, gaps, newer_work},
+    volumes::{Error, Reader, audience::Readers, catalogue, gaps, newer_work},
 };
 use knot_core::{
     id::Id,
@@ -162,8 +162,11 @@ impl World {
     /// Requests a restore into the space, which must then start with `files`.
     pub(crate) async fn request_restore(&self, snapshot: SnapshotRef, files: Files) {
         self.oracle.lock().chosen(self.space.uuid(), files);
-        self.request("a restore", |edit| Space::restore(edit, edit.placement.server, snapshot))
-            .await;
+        self.request("a restore", |edit| {
+            Space::restore(edit, edit.placement.server, snapshot);
+            edit.set(Space::restore_term, edit.placement.term);
+        })
+        .await;
     }
 
     /// Asks for the files of a backup in one volume, at the next start.
@@ -240,6 +243,11 @@ impl World {
             edit.put(Space::shares, &user, ownership);
         })
         .await;
+    }
+
+    /// Returns whether all guests of the space may have a backup.
+    pub(crate) fn is_for_guests(&self, snapshot: &Snapshot) -> bool {
+        Readers::from(snapshot).excluded_guests(self.space, &self.doc()).is_empty()
     }
 
     /// Ends the share with a user.
