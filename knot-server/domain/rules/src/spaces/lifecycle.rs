@@ -36,7 +36,7 @@ use knot_templates::template_file::notation::is_sealed;
 use uuid::Uuid;
 
 use super::{
-    backups, confined, lifetime, new_names, parameters, place,
+    backup_access, confined, lifetime, new_names, parameters, place,
     quota::{self, Change},
     repository::{self, Source},
     start::template_heads,
@@ -263,7 +263,9 @@ fn check_origin(
         return Err(Problem::new(Code::Forbidden, detail));
     }
     match files {
-        Some(FirstFiles::Snapshot(source, _)) => backups::confirm_source(app, caller, &now, source),
+        Some(FirstFiles::Snapshot(source, _)) => {
+            backup_access::confirm_source(app, caller, &now, source)
+        }
         Some(FirstFiles::Original(_)) | None => Ok(()),
     }
 }

@@ -168,6 +168,7 @@ async fn look_up(
             BackupContent::File(files::show(&entry), changes, versions)
         }
     };
+    found.confirm(app, caller).await?;
     let (id, in_space) = (found.id.clone(), found.paths.shown(&found.place));
     Ok(Outcome::Opened(Box::new(OpenedBackup { id, path, in_space, steps, content })))
 }

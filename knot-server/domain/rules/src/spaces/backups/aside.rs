@@ -19,7 +19,7 @@ use knot_facts::{
     aside::{Aside, Disk, of, removal_of_home},
     indexes::volumes_of,
 };
-use knot_records::{AsideReason, BackupReason, Snapshot};
+use knot_records::{BackupReason, Snapshot};
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
     app::{
@@ -127,9 +127,7 @@ fn without_backup(app: &App, space: &Doc<Space>, files: &Aside) -> Problem {
     if files.disks.iter().any(|disk| disk.volume.is_none()) {
         step += &format!("; an admin finds the home directory in `archive/` on {server}");
     }
-    // Earlier releases have recorded neither a reason nor the backup.
-    let is_due = files.set.saved.is_none()
-        && files.set.reason != AsideReason::Unknown
+    let is_due = (files.set.saving.is_none() || files.set.is_due())
         && app.reachability(files.server) == Reachability::Reachable;
     let (code, why) = match why_disabled(app, space) {
         Some(why) => (Code::NotFound, format!("{why}; without one, {step}")),

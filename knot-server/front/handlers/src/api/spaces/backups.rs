@@ -120,7 +120,7 @@ async fn restore(
         (None, Part::Path(path)) => {
             let done = put_back(&app, &caller, from, &path, delete).await?;
             let mut response = respond(&app, &caller, StatusCode::OK, &done.request)?;
-            let (_, Json(space)) = response.body_mut();
+            let space = &mut response.body_mut().1.0;
             (space.undo, space.effects) = (done.undo, Vec::from_iter(done.kept));
             Ok(response)
         }
