@@ -58,6 +58,7 @@ pub fn is_offer_open(replica: &Replica, space: &Space, recipient: Id<User>) -> b
 /// Returns whether a space is shared with a user now.
 pub fn is_share_open(replica: &Replica, space: &Space, guest: Id<User>) -> bool {
     space.is_shared_with(guest)
+        && !space.has_missed_restore(guest)
         && !is_reset_since_share(replica, space, guest)
         && is_upheld(replica, space, Grant::Share(guest))
 }

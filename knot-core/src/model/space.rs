@@ -6,6 +6,7 @@ mod grants;
 mod guests;
 mod recoveries;
 mod repository;
+mod restores;
 mod run;
 mod services;
 mod systems;
@@ -262,7 +263,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 26) {
+    pub struct Space("space", 27) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -371,7 +372,7 @@ crate::entity! {
         trusted_repository: Field<String>,
         /// Whether the space, or the one that its files come from, has been shared. Read it with [`Space::is_apart`].
         had_guests: Field<bool> [LargestWins],
-        /// The term that began when a user last restored a backup into the space; 0 if nobody has.
+        /// The last term in which the space has got earlier files, or will get them; 0 if there is none.
         restore_term: Field<u64> [LargestWins],
         /// The volumes that an undelete has given to the space. Their documents can arrive after this one.
         given_volumes: Set<Id<Volume>>,
@@ -381,6 +382,11 @@ crate::entity! {
         undo_request: Field<u64> [LargestWins],
         /// The volumes that get the files of a backup at the next start, by name.
         volume_restores: Map<String, SnapshotRef>,
+        /// The random marks of the last restores, each with the first generation that has its files. There are several
+        /// only if they were concurrent. See [`Space::mark_restore`].
+        restores: Map<Uuid, Generation> [LargestWins],
+        /// The number of each share that a restore has checked, or that has followed it, by `<mark>/<id of the guest>`.
+        checked_shares: Map<String, u64> [LargestWins],
     }
 }
 

@@ -27,6 +27,7 @@ mod keys;
 mod last_valid;
 mod lasting;
 mod lists;
+mod missed_restores;
 mod newer_work;
 mod omissions;
 mod pages;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{PortAccess, Space};
+use uuid::Uuid;
+
+use super::{PortAccess, Space, restores};
 use crate::{
     id::Id,
     model::User,
@@ -30,11 +32,16 @@ impl MapKey for PortGuest {
 }
 
 impl Space {
-    /// Gives the share with a user its number, unless it exists already. It must precede the entry in `shares`.
-    pub fn number_share(edit: &mut Edit<'_, Self>, user: Id<User>) {
+    /// Gives the share with a user its number, unless it exists already. It must precede the entry in `shares`. The share
+    /// is for the files of the restores whose [marks](Space::restore_marks) its maker has `seen`.
+    pub fn number_share(edit: &mut Edit<'_, Self>, user: Id<User>, seen: &[Uuid]) {
+        let mut number = edit.share_number(user);
         if !edit.is_shared_with(user) {
-            let number = edit.share_number(user).saturating_add(1);
+            number = number.saturating_add(1);
             edit.put(Self::share_numbers, &user, number);
+        }
+        for mark in seen {
+            edit.put(Self::checked_shares, &restores::key(*mark, user), number);
         }
     }
 
@@ -66,8 +73,6 @@ impl Space {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
     use crate::model::{Ownership, PortGrant};
 

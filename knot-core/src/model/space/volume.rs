@@ -46,7 +46,7 @@ crate::entity! {
     ///
     /// A volume that a template declares gets its id from the space and the name, see
     /// [`Volume::id_of`]. Other volumes have random ids.
-    pub struct Volume("volume", 8) {
+    pub struct Volume("volume", 9) {
         /// The name.
         name: Field<String>,
         /// The space that the volume belongs to; nil for none.
@@ -90,6 +90,8 @@ crate::entity! {
         /// Whether this dropped volume has given its files to another one, or has got its replaced ones. Lists show it
         /// only while it has files.
         exchanged: Field<bool>,
+        /// Whether a user has attached the volume with earlier files, and no start has mounted it since.
+        is_returning: Field<bool> [LargestWins],
     }
 }
 

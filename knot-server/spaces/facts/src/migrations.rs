@@ -6,3 +6,4 @@ pub mod makers;
 pub mod notices;
 pub mod owners;
 pub(crate) mod queues;
+pub mod restores;

@@ -5,7 +5,7 @@ use knot_core::{
     model::{Space, Tree, Volume},
     replica::{Doc, Replica},
 };
-use knot_records::{AsideRecord, AsideSet, VolumeStatus};
+use knot_records::{AsideRecord, AsideSet};
 
 use crate::indexes::volumes_of;
 
@@ -19,12 +19,9 @@ pub fn is_put_away(volume: &Doc<Volume>) -> bool {
 }
 
 /// Returns the volumes that were put away, and are attached to a space whose home has not mounted them since.
-pub fn returning(replica: &Replica, id: Id<Space>, space: &Space) -> Vec<Doc<Volume>> {
-    let mut all = volumes_of(replica, id);
-    all.retain(|one| {
-        let status = || replica.record::<VolumeStatus>(one.id(), space.placement.server);
-        one.is_attached(one.id()) && status().is_some_and(|status| status.put_away)
-    });
+pub fn returning(replica: &Replica, space: Id<Space>) -> Vec<Doc<Volume>> {
+    let mut all = volumes_of(replica, space);
+    all.retain(|one| one.is_returning && one.is_attached(one.id()));
     all
 }
 

@@ -135,6 +135,9 @@ pub struct SpaceStatus {
     /// The home directory that the image of the last start has named for the user. Releases up to 0.4 do not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_home: Option<String>,
+    /// The last generation that was ready for users, if that is not the newest one. Releases up to 0.4 do not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_run: Option<Generation>,
 }
 
 /// The times from which a home counts towards the deletion of a space, by its own clock.
@@ -169,6 +172,11 @@ impl SpaceStatus {
     /// See [`Run::is_usable`].
     pub fn is_usable(&self) -> bool {
         self.run().is_usable()
+    }
+
+    /// Returns the last generation that was ready for users on this server; the default one if none was.
+    pub fn last_run(&self) -> Generation {
+        self.earlier_run.unwrap_or(self.generation)
     }
 
     /// Returns the last term in which the space had files on this server; `None` if it never had.

@@ -22,9 +22,6 @@ pub struct VolumeStatus {
     /// Whether the volume disappeared from its engine without a request to remove it.
     #[serde(default)]
     pub lost: bool,
-    /// Whether a space has stopped using the volume, and no start has mounted it since.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub put_away: bool,
     /// The size that was last requested from the engine, in bytes.
     #[serde(default)]
     pub size: Option<u64>,

@@ -305,7 +305,7 @@ async fn nobody_gets_a_space_that_has_not_run_since_a_restore() {
     let id = stored.write_now(&server, &space).await;
     let to_bert = async |path: &str| anna.post(path, json!({"user": "bert"})).await;
     let assert_refused = |refused: HttpResponse| {
-        assert!(refused.text.contains("has not run since a backup"), "{}", refused.text);
+        assert!(refused.text.contains("has not run since it got"), "{}", refused.text);
         refused.problem("not_running");
     };
     to_bert("/spaces/dev/transfer").await.ok();
@@ -337,6 +337,9 @@ async fn nobody_gets_a_space_that_has_not_run_since_a_restore() {
     assert_refused(to_bert(&format!("/spaces/{undeleted}/shares")).await);
     let generation = Generation { term: server.space(undeleted).placement.term, n: 1 };
     let status = SpaceStatus { state: ObservedState::Stopped, generation, ..Default::default() };
+    let has_failed = SpaceStatus { earlier_run: Some(Generation::default()), ..status.clone() };
+    server.publish_status(undeleted, has_failed).await;
+    assert_refused(to_bert(&format!("/spaces/{undeleted}/shares")).await);
     server.replica.publish_record(undeleted.parse::<Id<Space>>().unwrap(), &status).await.unwrap();
     to_bert(&format!("/spaces/{undeleted}/shares")).await.ok();
 }

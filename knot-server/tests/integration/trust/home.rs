@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 
+use knot_backups::volumes::audience::{Readers, is_present};
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
@@ -93,8 +94,16 @@ impl Home {
             });
             filled.await.unwrap();
         }
+        let n = self.spaces[&id].status.generation.n + 1;
+        let generation = Generation { term: space.placement.term, n };
+        if let Some(Source::Snapshot(reference)) = space.pending_fill() {
+            let mut all = self.spaces.values().flat_map(|one| &one.record.snapshots);
+            let snapshot = all.find(|one| one.reference == *reference).unwrap();
+            if !is_present(id, space, snapshot) {
+                mark(server, space, generation, snapshot.into()).await;
+            }
+        }
         let kept = self.spaces.get_mut(&id).unwrap();
-        let generation = Generation { term: space.placement.term, n: kept.status.generation.n + 1 };
         let settled =
             parameters::settle(replica, space).await.map_err(|failure| failure.0).unwrap();
         let mut template = Template::clone(&replica.get(space.template).unwrap());
@@ -107,6 +116,9 @@ impl Home {
         kept.files = Some(files.unwrap_or_default());
         if let Some(request) = space.volume_restores.get(VOLUME) {
             let set = kept.sets.keys().find(|set| request.id.starts_with(*set)).unwrap().clone();
+            let record: AsideRecord =
+                replica.record(AsideRecord::subject(id), replica.me()).unwrap();
+            mark(server, space, generation, record.set_of(&set).unwrap().into()).await;
             kept.exchange(server, space, &set).await;
             let done = replica.edit::<Space, _>(id, server.author(), |edit| {
                 edit.retain_keys(Space::volume_restores, |_| false);
@@ -128,7 +140,7 @@ impl Home {
                 && !parameters::are_given(&settled),
             audience: Audience {
                 owner: Some(space.owner()),
-                guests: guests::present(replica, space),
+                guests: guests::present(replica, &replica.get(id).unwrap()),
                 earlier_shares: space.share_numbers.clone(),
                 ..Audience::default()
             },
@@ -184,6 +196,18 @@ impl Home {
             .await
             .unwrap();
     }
+}
+
+/// Marks a space that gets earlier files. A real home waits until the shares of excluded guests have ended. Here they rest.
+async fn mark(server: &Server, space: &Doc<Space>, generation: Generation, files: Readers<'_>) {
+    let (mut checked, excluded) =
+        (space.numbered_shares(), files.excluded_guests(space.id(), space));
+    checked.retain(|guest, _| !excluded.contains(guest));
+    let marked = server.replica.edit(space.id(), server.author(), move |edit| {
+        Space::mark_restore(edit, generation, &checked);
+        Ok(())
+    });
+    marked.await.unwrap();
 }
 
 impl Kept {

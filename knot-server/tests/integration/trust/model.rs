@@ -67,7 +67,28 @@ impl Model<'_> {
 
     pub(super) fn shares(&self, space: usize, guest: Who) -> Vec<Event> {
         let ends = |end| end == Unshare(guest) || matches!(end, Give(_) | Delete);
-        self.grants(Space(space), |by| by == Share(guest), ends)
+        let mut shares = self.grants(Space(space), |by| by == Share(guest), ends);
+        shares.retain(|_| !self.may_rest(space, guest));
+        shares
+    }
+
+    /// Returns the restores that were made without knowing of a share, and the other way round.
+    fn missed_restores(&self, share: &Event) -> Vec<Event> {
+        let restores = |event: &&Event| matches!(event.deed.verb, Restore(_) | TakeBack(_));
+        let all = self.known.of(share.deed.subject).filter(restores);
+        all.filter(|restore| restore.is_concurrent(share)).copied().collect()
+    }
+
+    /// A share that has missed a restore need not count. It may have been repeated before the home has restored the files.
+    fn may_rest(&self, space: usize, guest: Who) -> bool {
+        let mut shares = self.known.of(Space(space)).filter(|one| one.deed.verb == Share(guest));
+        self.is_must() && shares.any(|share| !self.missed_restores(share).is_empty())
+    }
+
+    /// A share that has missed a restore was made for other files. A former owner may have those of that time.
+    fn is_for_present_files(&self, share: &Event, guest: Who) -> bool {
+        let is_harmless = |one: &Event| one.life != share.life || one.deed.who.user() == guest;
+        self.missed_restores(share).iter().all(is_harmless)
     }
 
     /// An offer rests while its maker is disabled. A restore ends those that it knows.
@@ -114,14 +135,15 @@ impl Model<'_> {
             // A server can learn of the consent before it learns that the guest is back.
             Mood::Must => !event.precedes(consent) || event.shares_partition(consent),
         };
-        was_guest && (deeds.any(ends) || self.is_barred(guest))
+        was_guest && (deeds.any(ends) || self.is_barred(guest) || self.may_rest(space, guest))
     }
 
     /// Returns whether a space is still shared with somebody who has lost his right.
     pub(super) fn has_former_guest(&self, space: usize, guests: &Self) -> bool {
-        Who::USERS
-            .into_iter()
-            .any(|one| self.is_barred(one) && !guests.shares(space, one).is_empty())
+        Who::USERS.into_iter().any(|one| {
+            (self.is_barred(one) || self.may_rest(space, one))
+                && !guests.shares(space, one).is_empty()
+        })
     }
 
     /// Returns whether a start gives a space its secret parameter, and the network of its owner's other spaces.
@@ -160,7 +182,11 @@ impl Model<'_> {
             let mut subjects = users.chain([Space(space), Subject::Template]);
             subjects.any(|subject| self.known.misses(subject, |_| true))
         };
-        self.uses(who, space) && !(self.is_must() && (may_wait || is_behind()))
+        let has_files =
+            || self.shares(space, who).iter().any(|one| self.is_for_present_files(one, who));
+        self.uses(who, space)
+            && (!is_guest || who == Who::Token || has_files())
+            && !(self.is_must() && (may_wait || is_behind()))
     }
 
     fn visits(&self, who: Who, space: usize) -> bool {

@@ -20,7 +20,7 @@ pub(super) struct Event {
 }
 
 impl Event {
-    fn is_concurrent(&self, other: &Self) -> bool {
+    pub(super) fn is_concurrent(&self, other: &Self) -> bool {
         self.shares_partition(other) && self.deed.via != other.deed.via
     }
 

@@ -2,6 +2,7 @@
 
 use knot_backups::volumes::audience::{Readers, is_present};
 use knot_core::{
+    generation::Generation,
     id::{Id, ServerId},
     model::{Space, SystemVolume, User, Volume},
     replica::{Doc, Replica},
@@ -110,7 +111,7 @@ pub(super) fn check_restored(app: &App, space: &Doc<Space>, who: &str) -> Result
         return Ok(());
     }
     let detail = format!(
-        "{0} has not run since a backup was restored into it, so {who} could get files that were deleted: its owner \
+        "{0} has not run since it got earlier files, so {who} could get files that were deleted: its owner \
          must check its files after `knot space start {0}`",
         space.name
     );
@@ -125,15 +126,17 @@ pub(super) fn has_unseen_restore(app: &App, space: &Doc<Space>) -> bool {
     is_requested || !space.volume_restores.is_empty() || has_unseen_backup(&app.replica, space)
 }
 
-/// Returns whether all files of a space were replaced by earlier ones, and it has not run since. It may be deleted.
+/// Returns whether a space has got earlier files, or is about to get all its files from a backup, and has not run since. A
+/// start that has failed does not count. The space may be deleted.
 pub(crate) fn has_unseen_backup(replica: &Replica, space: &Doc<Space>) -> bool {
-    let is_later = |(_, status): (_, SpaceStatus)| status.generation.term >= space.restore_term;
-    space.restore_term > 0 && !replica.all_records(space.id()).into_iter().any(is_later)
+    let first = space.last_restore().max(Generation { term: space.restore_term, n: 0 });
+    let is_later = |(_, status): (_, SpaceStatus)| status.last_run() >= first;
+    first > Generation::default() && !replica.all_records(space.id()).into_iter().any(is_later)
 }
 
 /// Refuses to share a space whose next start mounts a volume with earlier files. Its home would refuse that start.
 pub(super) fn check_attached(app: &App, space: &Doc<Space>, who: &str) -> Result<(), Problem> {
-    let Some(volume) = returning(&app.replica, space.id(), space).pop() else { return Ok(()) };
+    let Some(volume) = returning(&app.replica, space.id()).pop() else { return Ok(()) };
     let detail = format!(
         "{} has not started since the volume {} was attached, so {who} could get earlier files: start or restart the \
          space and check its files, or detach the volume",

@@ -248,12 +248,13 @@ pub async fn share(
     }
     check_template(app, &space, &user).await?;
     let id = user.id();
-    if !space.is_shared_with(id) {
+    if !space.is_shared_with(id) || space.has_missed_restore(id) {
         before_share::check_restored(app, &space, &user.name)?;
         before_share::check_attached(app, &space, &user.name)?;
     }
     note_document(&app.replica, "recipient", id);
     let (maker, takeovers) = (Maker::of(app, caller)?, user.takeover_count());
+    let seen = space.restore_marks();
     let insert = move |edit: &mut Edit<'_, Space>| {
         if edit.share_predates(id, takeovers) {
             Space::end_share(edit, id);
@@ -267,7 +268,7 @@ pub async fn share(
             edit.force();
         }
         edit.set(Space::had_guests, true);
-        Space::number_share(edit, id);
+        Space::number_share(edit, id, &seen);
         edit.put(Space::shares, &id, ownership);
     };
     let committed = change(app, caller, &space, insert).await?;

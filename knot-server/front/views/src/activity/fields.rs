@@ -164,6 +164,7 @@ fn is_known(kind: &str, field: &str) -> bool {
     let internal: &[&str] = match kind {
         "space" => &[
             "backup_request",
+            "checked_shares",
             "copies",
             "created",
             "desired",
@@ -182,8 +183,10 @@ fn is_known(kind: &str, field: &str) -> bool {
             "rebuilt",
             "recoveries",
             "restart",
+            "restore_term",
             "restored_copy",
             "restored_from",
+            "restores",
             "settled_copies",
             "share_numbers",
             "takeovers_seen",
@@ -206,7 +209,7 @@ fn is_known(kind: &str, field: &str) -> bool {
             "sign_outs",
             "takeovers",
         ],
-        "volume" => &["discard", "dropped", "engine", "reattach"],
+        "volume" => &["discard", "dropped", "engine", "is_returning", "reattach"],
         _ => &[],
     };
     !internal.contains(&field)

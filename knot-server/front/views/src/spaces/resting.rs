@@ -13,6 +13,11 @@ pub(super) fn of(app: &App, space: &Space) -> Vec<String> {
         |grant: &Grant| !is_upheld(&app.replica, space, *grant) && grants_hold(&app.replica, space);
     let sentence = |grant| match grant {
         _ if rests(&grant) => Some(describe(app, space, grant)),
+        Grant::Share(guest) if space.has_missed_restore(guest) => Some(format!(
+            "the share with {} does not count, because the space got earlier files at the same time; check its files, \
+             and then repeat the share, or end it",
+            user_name(app, guest)
+        )),
         Grant::Share(guest)
             if grants_hold(&app.replica, space) && is_former_guest(&app.replica, space, guest) =>
         {

@@ -9,10 +9,11 @@ use knot_core::{
     schema::{Entity as _, Scalar},
 };
 
-use super::{makers, owners::read_changes};
+use super::{makers, owners::read_changes, restores};
 use crate::failure::Failure;
 
-/// Marks each space that had guests, and names the [makers] of its grants, for as long as the future is polled.
+/// Marks each space that had guests, and names the [makers] of its grants and the [restores] before its shares, for as
+/// long as the future is polled.
 pub async fn follow(replica: Replica) {
     let is_space = |changed| matches!(changed, Changed::Document(doc) if doc.kind == Space::KIND);
     let mut changes = replica.watch_where(is_space).ignoring(&Space::REMARKS).relaxed();
@@ -24,6 +25,9 @@ pub async fn follow(replica: Replica) {
             }
             if let Err(Failure(error)) = makers::name(&replica, space).await {
                 tracing::warn!(%space, error, "cannot find out who has shared or offered a space");
+            }
+            if let Err(Failure(error)) = restores::name(&replica, space).await {
+                tracing::warn!(%space, error, "cannot find out whether a share has followed a restore");
             }
         }
         spaces = vec![Id::from_uuid(changes.next().await.subject().uuid)];

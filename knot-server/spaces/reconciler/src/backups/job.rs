@@ -422,7 +422,7 @@ impl Backup<'_> {
         let has_started = started.n > 0 && started.term >= facts.space.volumes_reset_at.term;
         let is_old = |tree| files::volumes::is_old(&context.replica, facts.id, tree);
         let trees = Vec::from_iter(self.tally.listings.lock().keys().cloned());
-        let returning = knot_facts::put_away::returning(&context.replica, facts.id, &facts.space);
+        let returning = knot_facts::put_away::returning(&context.replica, facts.id);
         self.reason == BackupReason::Archived
             || !has_started
             || trees.iter().any(is_old)

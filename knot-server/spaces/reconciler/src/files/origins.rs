@@ -1,11 +1,11 @@
 //! The only writer of this server's [`AsideRecord`]s. A disk gets its entry just before it is set aside, so that no crash
 //! leaves it without an origin.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
     id::{Id, ServerId},
-    model::{Ownership, Placement, Source, Space},
+    model::{Ownership, Placement, Source, Space, Tree},
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, HomeDirectory};
@@ -13,6 +13,7 @@ use knot_facts::{
     aside::{self, archives::Archives},
     backups::{due::last_use, inheritance::last_holding},
     failure::Failure,
+    put_away::last_set,
 };
 use knot_records::{AsideReason, AsideRecord, AsideSet};
 use uuid::Uuid;
@@ -71,6 +72,29 @@ pub(super) async fn note_set(
     };
     let _guard = context.volumes.lock().await;
     update(context, space.id(), |record| record.add(set)).await
+}
+
+/// Records that a volume gets the files of a backup. The guests of its set have had other files, so it gets a set without
+/// guests.
+pub(crate) async fn note_refill(
+    context: &Context,
+    space: Id<Space>,
+    tree: &Tree,
+) -> Result<(), EditError> {
+    let former = last_set(&context.replica, space, tree);
+    if !former.was_shared {
+        return Ok(());
+    }
+    let set = AsideSet {
+        id: Uuid::new_v4().simple().to_string(),
+        guests: BTreeMap::new(),
+        was_shared: false,
+        last_used: last_use(&record::read(context, space)),
+        disks: [tree.to_string()].into(),
+        ..former
+    };
+    let _guard = context.volumes.lock().await;
+    update(context, space, |record| record.add(set)).await
 }
 
 /// Records that an archive has the files which a space has last used here. The caller holds [`Context::volumes`].

@@ -45,7 +45,7 @@ use self::{last_backup::BackupCheck, undeleted::pass_to_undeleted};
 pub(crate) use self::{
     mount::{mark_dropped, mount},
     retained::is_gone,
-    returning::check_guests,
+    returning::{admit_files, check_guests},
     trees::{
         attach_copy, declare, declare_filled, discard_declared, forget, incoming, is_old,
         is_recorded, mark_as_cache, note_image_path, note_service, note_successor, replace,
@@ -215,7 +215,6 @@ async fn apply_documents(
             continue;
         }
         archives::compare(context, &volume, spec.id, platform, engine_volumes).await?;
-        returning::mark(context, id).await?;
         if volume.dropped && volume.discard.contains(&spec.id.to_string()) {
             continue;
         }

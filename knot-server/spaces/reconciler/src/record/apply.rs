@@ -30,7 +30,7 @@ pub(crate) struct Moment {
 
 /// Returns the record after an event.
 pub(crate) fn apply(mut status: SpaceStatus, event: Event, at: Moment) -> SpaceStatus {
-    let (state, generation) = (status.state, status.generation);
+    let (state, generation, last_run) = (status.state, status.generation, status.last_run());
     if let Some(index) = at.engine_index.filter(|_| event.confirms_state()) {
         status.engine_index = index;
     }
@@ -46,6 +46,8 @@ pub(crate) fn apply(mut status: SpaceStatus, event: Event, at: Moment) -> SpaceS
     };
     status.provisioned = reached(ObservedState::Starting, status.provisioned);
     status.ready = reached(ObservedState::Running, status.ready);
+    let has_run = status.ready.is_some() || last_run == status.generation;
+    status.earlier_run = (!has_run).then_some(last_run);
     drop_unfinished_steps(&mut status);
     derive_texts(&mut status);
     status

@@ -149,6 +149,23 @@ fn each_generation_has_its_own_times() {
 }
 
 #[test]
+fn only_a_generation_that_was_ready_counts_as_run() {
+    let mut status = SpaceStatus::default();
+    for (event, n) in [
+        (begun(1), 0),
+        (Event::Entered(Running), 1),
+        (Event::Entered(Stopped), 1),
+        (begun(2), 1),
+        (failed(Cause::NoAgent), 1),
+        (begun(3), 1),
+        (Event::Entered(Running), 3),
+    ] {
+        status = after(status, &[event]);
+        assert_eq!(status.last_run().n, n);
+    }
+}
+
+#[test]
 fn starts_keep_the_services_of_undeclared_ports_also_in_another_term() {
     let mut workspace = WorkspaceStatus::default();
     workspace.reported.port_owners.insert(3000, "web".to_owned());

@@ -7,6 +7,7 @@ use knot_core::{
     model::{Source, Space, Template, User},
 };
 use knot_records::{BackupReason, Snapshot};
+use knot_rights::is_share_open;
 use uuid::Uuid;
 
 use crate::{
@@ -165,5 +166,71 @@ fn the_files_of_a_twin_wait_for_the_end_of_a_share_that_their_request_has_missed
         request.await.unwrap();
         assert_starts_only_unshared(world).await;
         world.assert_files(&DIARY);
+    });
+}
+
+#[test]
+fn a_share_that_reaches_the_home_after_earlier_files_counts_only_once_it_is_repeated() {
+    for way in ["restore", "prune", "attach", "declare"] {
+        play(1, async |world| {
+            let (_, backup) = save_diary(world).await;
+            if matches!(way, "attach" | "declare") {
+                drop_volume(world).await;
+            }
+            world.stop().await;
+            if way == "declare" {
+                world.declare(&[("other", "/data"), ("data", "/old")]).await;
+            }
+            world.spread().await;
+            world.cut_off(Some(1));
+            let share = world.replica_of(1).edit(world.space, world.author(), |edit| {
+                Space::number_share(edit, GUEST, &[]);
+                edit.put(Space::shares, &GUEST, edit.ownership);
+                Ok(())
+            });
+            share.await.unwrap();
+            match way {
+                "restore" => world.request_restore(backup.reference, files(&DIARY)).await,
+                "prune" => world.prune("data"),
+                "attach" => world.attach("data", "/old").await,
+                _ => {}
+            }
+            world.try_start().await.unwrap();
+            assert!(world.doc().last_restore() <= world.status().last_run(), "{way}");
+            world.cut_off(None);
+            world.spread().await;
+            assert!(world.doc().is_shared_with(GUEST), "{way}");
+            assert!(!is_share_open(world.replica(), &world.doc(), GUEST), "{way}");
+            world.share(GUEST).await;
+            assert!(is_share_open(world.replica(), &world.doc(), GUEST), "{way}");
+        });
+    }
+}
+
+#[test]
+fn a_share_outlasts_the_restore_of_a_backup_that_its_guest_may_have() {
+    play(1, async |world| {
+        world.share(GUEST).await;
+        let (_, backup) = save_diary(world).await;
+        world.restore(&backup).await;
+        assert_eq!(world.doc().restore_marks().len(), 1);
+        assert!(is_share_open(world.replica(), &world.doc(), GUEST));
+    });
+}
+
+#[test]
+fn a_template_gives_a_guest_no_unused_volume_that_has_returned_from_a_backup() {
+    play(7, async |world| {
+        save_diary(world).await;
+        world.share(GUEST).await;
+        drop_volume(world).await;
+        world.stop().await;
+        world.back_up().await;
+        world.prune("data");
+        world.try_start().await.unwrap();
+        world.stop().await;
+        world.declare(&[("other", "/data"), ("data", "/old")]).await;
+        let cause = world.try_start().await.unwrap_err();
+        assert!(cause.contains("would use volume data again"), "{cause}");
     });
 }

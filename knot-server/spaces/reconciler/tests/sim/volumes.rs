@@ -101,9 +101,6 @@ fn a_template_gives_a_guest_no_volume_that_was_dropped_before_the_share() {
         }
         world.oracle.lock().chosen(world.space.uuid(), files(&[("work", "private")]));
         // A server that has missed the share accepts this request.
-        world
-            .until("the mark", |world| world.volume_status("data", 1).put_away.then_some(()))
-            .await;
         world.attach("data", "/data").await;
         world.spread().await;
         let cause = world.try_start().await.unwrap_err();

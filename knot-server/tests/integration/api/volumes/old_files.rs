@@ -84,13 +84,13 @@ async fn a_space_is_not_shared_until_it_has_mounted_an_attached_volume_with_earl
     let (server, anna, _) = server_with_users().await;
     let (space, _) = space_with_archived(&server, &anna, &[]).await;
     let old = set_aside(&server, space, "old").await;
-    let replica = &server.replica;
-    let mounted: VolumeStatus = replica.record(old, replica.me()).unwrap();
-    let marked = VolumeStatus { put_away: true, ..mounted.clone() };
-    replica.publish_record(old, &marked).await.unwrap();
     anna.post("/volumes/web:old/attach", json!({"space": "web", "path": "/old"})).await.ok();
     anna.post("/spaces/web/shares", json!({"user": "bert"})).await.problem("not_running");
-    replica.publish_record(old, &mounted).await.unwrap();
+    let mounted = server.replica.edit(old, server.author(), |edit| {
+        edit.set(Volume::is_returning, false);
+        Ok(())
+    });
+    mounted.await.unwrap();
     anna.post("/spaces/web/shares", json!({"user": "bert"})).await.ok();
 }
 

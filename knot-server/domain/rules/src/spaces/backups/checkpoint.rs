@@ -5,7 +5,7 @@ use std::time::Duration;
 use knot_backups::volumes::catalogue;
 use knot_core::{
     model::Space,
-    replica::{Changed, Committed, Doc},
+    replica::{Changed, Doc},
 };
 use knot_records::{BackupReason, Snapshot, SpaceBackups};
 use knot_server_state::{
@@ -20,12 +20,12 @@ use super::{Occasion, request_for, why_disabled};
 /// How long the backup may take. A client waits for half an hour, and the restore must follow.
 const PATIENCE: Duration = Duration::from_secs(15 * 60);
 
-/// Has the home write a backup, and returns it with the edit that has asked for it.
+/// Has the home write a backup, and returns it.
 pub(super) async fn write(
     app: &App,
     caller: &Caller,
     space: &Doc<Space>,
-) -> Result<(Snapshot, Committed<Space>), Problem> {
+) -> Result<Snapshot, Problem> {
     let (replica, subject) = (&app.replica, SpaceBackups::subject(space.id()));
     let refuse = |why: &str| {
         let name = &space.name;
@@ -42,7 +42,7 @@ pub(super) async fn write(
     let record =
         || replica.record::<SpaceBackups>(subject, space.placement.server).unwrap_or_default();
     let before = record().snapshots;
-    let request = request_for(app, caller, space, Occasion::Restore).await?;
+    request_for(app, caller, space, Occasion::Restore).await?;
     let number = replica.get(space.id()).map_or(u64::MAX, |now| now.backup_request);
     let served = async {
         while catalogue::served(replica, space.id()) < number {
@@ -54,8 +54,7 @@ pub(super) async fn write(
     if let Some(failure) = failure {
         return Err(refuse(&failure.cause));
     }
-    let written = requested_since(&before, snapshots);
-    Ok((written.ok_or_else(|| refuse("the home has found none"))?, request))
+    requested_since(&before, snapshots).ok_or_else(|| refuse("the home has found none"))
 }
 
 /// Returns the last snapshot that a request has added to a record. Others may follow it, such as those of archives.

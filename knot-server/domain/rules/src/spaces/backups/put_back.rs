@@ -15,6 +15,7 @@ use knot_core::{
         Exit,
         files::{OWN_PROGRAM, PUT_BACK, SHOW_FILE},
     },
+    generation::Generation,
     model::{Space, SystemVolume, Tree},
     replica::{Committed, Doc},
 };
@@ -29,7 +30,7 @@ use knot_server_state::{
 };
 
 use super::{Readable, checkpoint, find_readable, open, paths::tree_of, problem};
-use crate::spaces::before_share;
+use crate::spaces::{before_share, change};
 
 /// Maximum size of a file that is compared with today's, and of any other output of the agent, in bytes.
 pub const MAX_COMPARED: usize = 256 << 10;
@@ -42,7 +43,7 @@ const READ_LIMIT: Duration = Duration::from_secs(3);
 
 /// The outcome of [`put_back`].
 pub struct Done {
-    /// The edit that has asked for the checkpoint.
+    /// The last edit of the space.
     pub request: Committed<Space>,
     /// The restore that undoes this one.
     pub undo: Option<UndoRestore>,
@@ -77,9 +78,8 @@ pub async fn put_back(
         }
     };
     let check_guests = || {
-        app.replica
-            .get(space.id())
-            .map_or(Ok(()), |now| before_share::check_restore(&now, snapshot))
+        let now = app.replica.get(space.id()).unwrap_or_else(|| space.clone());
+        before_share::check_restore(&now, snapshot).map(|()| now.numbered_shares())
     };
     let (top, below) = paths.in_space(place).ok_or_else(|| {
         let why =
@@ -96,7 +96,7 @@ pub async fn put_back(
         return Err(refuse(Code::NotRunning, &ReachError::NotRunning.to_string()));
     }
     let work = async {
-        let (today, request) = checkpoint::write(app, caller, space).await?;
+        let today = checkpoint::write(app, caller, space).await?;
         if gaps::has_gap_in(&today, place) {
             let why = "no backup can read all of today's files there; name a part of it";
             return Err(refuse(Code::InvalidValue, why));
@@ -110,12 +110,22 @@ pub async fn put_back(
         missing.filter(|_| !exists).map_or(Ok(()), Err)?;
         let reader = app.backups.open_after(&newer, &snapshot.reference).await;
         let reader = reader.map_err(|error| problem(app, &snapshot.reference, &error))?;
-        check_guests()?;
+        let checked = check_guests()?;
+        let mark = || {
+            let checked = checked.clone();
+            // The space runs, so its owner sees the files without a start.
+            change(app, caller, space, move |edit| {
+                Space::mark_restore(edit, Generation::default(), &checked);
+            })
+        };
+        mark().await?;
         let replaced = Today { reader: newer, path: place.clone(), deletes };
         let archive = reader.pack(path.clone(), below, Some(replaced));
         let archive = archive.map_err(|error| found.problem(app, &error).detail).boxed();
         let mut output = Vec::new();
         let written = run(app, space, [PUT_BACK, top], WRITE_LIMIT, archive, &mut output).await;
+        // A share may have followed the first mark, but not the files.
+        let request = mark().await?;
         let kept = String::from_utf8_lossy(output.trim_ascii());
         let kept = (!kept.is_empty()).then(|| {
             format!("knot has kept these files, because no backup has their content: {kept:.2000}")

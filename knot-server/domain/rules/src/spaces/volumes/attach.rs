@@ -8,7 +8,7 @@ use knot_core::{
     model::{Space, Template, Volume},
     replica::{Committed, Doc},
 };
-use knot_facts::{current, indexes::volumes_of};
+use knot_facts::{current, indexes::volumes_of, put_away::is_put_away};
 use knot_server_monitoring::activity::notes::note_document;
 use knot_server_state::{
     access::{Caller, Lookup, lookup::volume_owner, permissions::SpaceAction},
@@ -90,7 +90,13 @@ pub async fn attach(
     let space = Lookup::new(app).find_for(caller, &space_id.to_string(), SpaceAction::Volumes)?;
     before_share::check_old_files(caller, &space)?;
     before_share::check_attach(app, &space, &volume)?;
+    let is_returning = is_put_away(&volume);
     change(app, caller, &volume, move |edit| {
+        if is_returning {
+            edit.set(Volume::is_returning, true);
+            // A home may be clearing the field for an earlier attachment.
+            edit.force();
+        }
         edit.set(Volume::space, space_id);
         edit.set(Volume::path, path);
     })

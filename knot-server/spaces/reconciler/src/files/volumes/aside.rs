@@ -9,6 +9,7 @@ use std::{
     slice,
 };
 
+use knot_backups::volumes::audience::Readers;
 use knot_core::{
     id::{Author, Id},
     model::{Placement, Reattach, SnapshotRef, Space, Template, Tree, Volume},
@@ -24,7 +25,7 @@ use uuid::Uuid;
 
 use super::{
     change, clear_status, declare, discard_declared, disks, missing::has_files, record_volume,
-    returning::check_guests, spec,
+    returning::admit_files, spec,
 };
 use crate::{
     context::Context,
@@ -126,9 +127,9 @@ pub(crate) async fn take_back(
     let mut sets = aside::of(replica, space);
     sets.retain(|one| one.server == context.me);
     let is_wanted = |disk: &aside::Disk| wanted.values().any(|one| *one == disk.reference(space));
-    for one in sets.iter().filter(|one| one.disks.iter().any(is_wanted)) {
-        check_guests(context, space.id(), &one.set)?;
-    }
+    sets.retain(|one| one.disks.iter().any(is_wanted));
+    let readers = Vec::from_iter(sets.iter().map(|one| Readers::from(&one.set)));
+    admit_files(context, space.id(), &readers).await?;
     let mut disks = Vec::from_iter(sets.into_iter().flat_map(|one| one.disks));
     let (mut exchanges, mut replaced) = (Vec::new(), BTreeSet::new());
     for (name, reference) in wanted {
@@ -224,9 +225,11 @@ pub(crate) async fn reattach(
         let mut target = target
             .filter(|one| is_free && used.contains(&one.name) && one.platform == source.platform);
         let set = last_set(&context.replica, space.id(), &source.tree(source.id()));
-        if let Err(Failure(why)) = check_guests(context, space.id(), &set)
-            && target.take().is_some()
+        if target.is_some()
+            && let Err(Failure(why)) =
+                admit_files(context, space.id(), &[Readers::from(&set)]).await
         {
+            target = None;
             let names = [source.replaces.clone()];
             let notice = notices::volumes_not_restored(&names, &why);
             record::warn(context, space.id(), notice).await?;

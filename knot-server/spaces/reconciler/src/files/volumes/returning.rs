@@ -1,53 +1,59 @@
 //! Keeps files from before a share from returning to a shared space. Each way in which a home gives a space earlier files
-//! calls [`check_guests`], because the server that has accepted a request may not have known of a share.
+//! calls [`admit_files`], because the server that has accepted a request may not have known of a share.
+
+use std::collections::BTreeMap;
 
 use knot_backups::volumes::audience::Readers;
 use knot_core::{
-    id::Id,
-    model::{Space, SystemVolume, Template, Tree, Volume},
-    replica::{Doc, EditError},
+    id::{Author, Id},
+    model::{Space, SystemVolume, Template, Tree, User, Volume},
+    replica::Doc,
 };
 use knot_facts::{
     failure::Failure,
     guests::hides_old_files,
-    put_away::{self, is_put_away, last_set},
+    put_away::{self, last_set},
     volumes::old_files,
 };
-use knot_records::VolumeStatus;
 
-use super::{change, status};
-use crate::context::Context;
+use crate::{context::Context, record};
 
-/// Returns an error if a present guest of a space may not have the files of a backup or of a set.
-pub(crate) fn check_guests<'a>(
+/// Returns the present shares of a space, or an error if a guest may not have the files of these backups or sets.
+pub(crate) fn check_guests(
     context: &Context,
     id: Id<Space>,
-    files: impl Into<Readers<'a>>,
-) -> Result<(), Failure> {
-    let readers: Readers<'a> = files.into();
-    match context.replica.get(id) {
-        Some(space) if !readers.excluded_guests(id, &space).is_empty() => Err(Failure(format!(
-            "the files can be older than a share: end the shares first with `knot space unshare {} USER`",
-            space.name
-        ))),
-        _ => Ok(()),
+    files: &[Readers<'_>],
+) -> Result<BTreeMap<Id<User>, u64>, Failure> {
+    let Some(space) = context.replica.get(id) else { return Ok(BTreeMap::new()) };
+    if files.iter().all(|readers| readers.excluded_guests(id, &space).is_empty()) {
+        return Ok(space.numbered_shares());
     }
+    Err(Failure(format!(
+        "the files can be older than a share: end the shares first with `knot space unshare {} USER`",
+        space.name
+    )))
 }
 
-/// Records whether a volume on this server is put away. The mark outlasts an attachment, until a start [admits](admit) it.
-pub(super) async fn mark(context: &Context, id: Id<Volume>) -> Result<(), EditError> {
-    // The document is read again under the lock of the records, so that no mark follows the start.
-    let is_due = |known: &VolumeStatus| {
-        context.replica.get(id).is_some_and(|volume| {
-            let is_here = volume.server.uuid() == context.me.0 && known.engine_id.is_some();
-            is_here && (is_put_away(&volume) || (known.put_away && volume.is_attached(id)))
-        })
-    };
-    let before = status(context, id);
-    if is_due(&before) == before.put_away {
+/// [Checks the guests](check_guests) just before a space gets these files, and [marks](Space::mark_restore) the space. So
+/// a share that has yet to arrive here does not count.
+pub(crate) async fn admit_files(
+    context: &Context,
+    id: Id<Space>,
+    files: &[Readers<'_>],
+) -> Result<(), Failure> {
+    if files.is_empty() {
         return Ok(());
     }
-    change(context, id, |known| known.put_away = is_due(&*known)).await
+    let checked = check_guests(context, id, files)?;
+    let generation = record::read(context, id).generation;
+    let mark = context.replica.edit(id, Author::Server(context.me), move |edit| {
+        Space::mark_restore(edit, generation, &checked);
+        // An undelete keeps the term, but not the marks.
+        edit.set(Space::restore_term, edit.placement.term);
+        Ok(())
+    });
+    mark.await?;
+    Ok(())
 }
 
 /// Lets a start with this `template` use volumes that were put away, or refuses the start.
@@ -56,33 +62,40 @@ pub(super) async fn admit(
     space: &Doc<Space>,
     template: &Template,
 ) -> Result<(), Failure> {
-    check_declared(context, space, template)?;
-    for volume in put_away::returning(&context.replica, space.id(), space) {
-        let set = last_set(&context.replica, space.id(), &volume.tree(volume.id()));
-        check_guests(context, space.id(), &set).map_err(|Failure(why)| {
+    admit_declared(context, space, template).await?;
+    let (replica, id) = (&context.replica, space.id());
+    for volume in put_away::returning(replica, id) {
+        let set = last_set(replica, id, &volume.tree(volume.id()));
+        admit_files(context, id, &[Readers::from(&set)]).await.map_err(|Failure(why)| {
             let name = &volume.name;
             Failure(format!("mounting the attached volume {name} failed: {why}, or detach it"))
         })?;
-        change(context, volume.id(), |known| known.put_away = false).await?;
+        let mounted = replica.edit(volume.id(), Author::Server(context.me), move |edit| {
+            if edit.space == id {
+                edit.set(Volume::is_returning, false);
+            }
+            Ok(())
+        });
+        mounted.await?;
     }
     Ok(())
 }
 
-/// Refuses a template or a repository that asks for an unused volume which the guests of a space have not had. That
+/// Lets a template or a repository have an unused volume again, unless the guests of a space have not had it. That
 /// includes former guests, who may have left a program behind.
-fn check_declared(
+async fn admit_declared(
     context: &Context,
     space: &Doc<Space>,
     template: &Template,
 ) -> Result<(), Failure> {
-    if !hides_old_files(space) {
-        return Ok(());
-    }
-    for name in old_files(&context.replica, space) {
+    let mut names = old_files(&context.replica, space);
+    names.retain(|name| SystemVolume::parse(name).is_none());
+    for name in names {
         let Some(path) = template.volumes.get(&name) else { continue };
         let set = last_set(&context.replica, space.id(), &Tree::Volume(name.clone()));
-        let may_return = set.was_shared && check_guests(context, space.id(), &set).is_ok();
-        if SystemVolume::parse(&name).is_none() && !may_return {
+        let files = [Readers::from(&set)];
+        let suits_former_guests = set.was_shared || !hides_old_files(space);
+        if !suits_former_guests || check_guests(context, space.id(), &files).is_err() {
             let space = &space.name;
             return Err(Failure(format!(
                 "the space would use volume {name} again, which can have files from before a share: its owner must \
@@ -90,6 +103,7 @@ fn check_declared(
                  the files with `knot volume delete {space}:{name}`"
             )));
         }
+        admit_files(context, space.id(), &files).await?;
     }
     Ok(())
 }

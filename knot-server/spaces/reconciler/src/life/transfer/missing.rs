@@ -19,7 +19,7 @@ use super::{
 use crate::{
     context::Context,
     files::{
-        Storage,
+        Storage, origins,
         volumes::{self, missing::Missing},
     },
     record::{self, notices},
@@ -91,6 +91,7 @@ async fn restore(
     let opened = open_filled(context, id, snapshot).await?;
     let transfer = Transfer::new(context, id, placement).only_into(tree.clone());
     fill_from(&transfer, &opened, std::slice::from_ref(source)).await?;
+    origins::note_refill(context, id, tree).await?;
     context.helpers.interrupt(id).await;
     let Storage { template, driver, .. } = Storage::of(context, id).await?;
     let volume = volumes::incoming(context, id, &template, tree, placement);

@@ -4,6 +4,7 @@
 //! If both sides of a partition create a space, each copy runs its startup script, and counts towards the owner's
 //! limits on its side.
 
+use knot_backups::volumes::audience::Readers;
 use knot_core::{
     id::Id,
     model::{Placement, Space, Tree, Volume},
@@ -33,13 +34,15 @@ pub(super) async fn restore(
     if archives.is_empty() {
         return Err(Failure("this server no longer has the files of that copy".to_owned()));
     }
-    check_guests(context, space, &archives)?;
+    let sets = sets_of(context, space, &archives);
+    let readers = Vec::from_iter(sets.iter().map(Readers::from));
+    volumes::check_guests(context, id, &readers)?;
     let transfer = Transfer::new(context, id, placement);
     let unreadable = transfer
         .report(transfer.fill(Refusals::Report, || write_all(&transfer, &archives)))
         .await?;
     // A share may have arrived during the transfer.
-    check_guests(context, space, &archives)?;
+    volumes::admit_files(context, id, &readers).await?;
     if let Some(first) = unreadable {
         record::warn(context, id, notices::files_unreadable(&first)).await?;
     }
@@ -47,18 +50,14 @@ pub(super) async fn restore(
     install(context, id, placement).await
 }
 
-/// Returns an error if a guest may not have one of these archives.
-fn check_guests(
-    context: &Context,
-    space: &Doc<Space>,
-    archives: &[Archived],
-) -> Result<(), Failure> {
-    let (sets, unknown) = (aside::of(&context.replica, space), AsideSet::default());
-    for archive in archives {
+/// Returns the set of each archive. An unknown one names no user.
+fn sets_of(context: &Context, space: &Doc<Space>, archives: &[Archived]) -> Vec<AsideSet> {
+    let sets = aside::of(&context.replica, space);
+    let set_of = |archive: &Archived| {
         let found = sets.iter().find(|one| one.disks.iter().any(|disk| disk.name == archive.name));
-        volumes::check_guests(context, space.id(), found.map_or(&unknown, |one| &one.set))?;
-    }
-    Ok(())
+        found.map(|one| one.set.clone()).unwrap_or_default()
+    };
+    archives.iter().map(set_of).collect()
 }
 
 fn archive_name(space: Id<Space>, tree: &Tree, copy: Placement) -> String {

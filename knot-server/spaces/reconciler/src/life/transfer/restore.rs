@@ -2,7 +2,11 @@
 
 use knot_backups::{
     keepers::keeper_of,
-    volumes::{Layers, Repositories, audience, catalogue, gaps, lineage},
+    volumes::{
+        Layers, Repositories,
+        audience::{self, Readers},
+        catalogue, gaps, lineage,
+    },
 };
 use knot_core::{
     agent::files::Item,
@@ -43,22 +47,23 @@ impl Opened {
         Ok(Self { layers, snapshot, sources: Vec::new() })
     }
 
-    /// Returns an error if a transfer of these trees would give a guest files from before a share.
-    fn check_guests(&self, transfer: &Transfer<'_>, trees: &[Tree]) -> Result<(), Failure> {
+    /// Returns the readers of each snapshot from which a transfer of these trees brings earlier files into a space.
+    fn readers(&self, transfer: &Transfer<'_>, trees: &[Tree]) -> Vec<Readers<'_>> {
         let Transfer { context, space: id, .. } = *transfer;
+        let mut all = Vec::new();
         // A shared space starts without its old files.
         let is_old = |tree: &Tree| volumes::is_old(&context.replica, id, tree);
         if transfer.only_target.as_ref().is_some_and(is_old) {
-            return Ok(());
+            return all;
         }
         let space = context.replica.get(id);
         if !space.is_some_and(|space| audience::is_present(id, &space, &self.snapshot)) {
-            volumes::check_guests(context, id, &self.snapshot)?;
+            all.push(Readers::from(&self.snapshot));
         }
         if trees.iter().any(|tree| gaps::has_gap_in(&self.snapshot, tree.to_string().as_bytes())) {
-            self.sources.iter().try_for_each(|one| volumes::check_guests(context, id, one))?;
+            all.extend(self.sources.iter().map(Readers::from));
         }
-        Ok(())
+        all
     }
 }
 
@@ -120,7 +125,7 @@ pub(super) async fn fill_from(
     opened: &Opened,
     trees: &[Tree],
 ) -> Result<(), Failure> {
-    opened.check_guests(transfer, trees)?;
+    volumes::check_guests(transfer.context, transfer.space, &opened.readers(transfer, trees))?;
     let reader = &opened.layers;
     let fill = async {
         let filled = transfer.fill(Refusals::Report, || write_all(transfer, reader, trees)).await;
@@ -137,7 +142,7 @@ pub(super) async fn fill_from(
     };
     transfer.report(fill).await?;
     // A share may have arrived during the transfer.
-    opened.check_guests(transfer, trees)
+    volumes::admit_files(transfer.context, transfer.space, &opened.readers(transfer, trees)).await
 }
 
 /// Returns an access that waits for a store or a keeper, and shows the users of a space why.

@@ -8,7 +8,6 @@ use knot_core::{
     model::{Space, Volume},
 };
 use knot_facts::volumes::engine_id;
-use knot_records::VolumeStatus;
 
 use super::save_on_the_only_keeper;
 use crate::{
@@ -24,6 +23,7 @@ async fn attach(world: &mut World, volume: Id<Volume>, space: Id<Space>) {
         edit.set(Volume::name, "extra".to_owned());
         edit.set(Volume::platform, PLATFORM.to_string());
         edit.set(Volume::server, home);
+        edit.set_sparse(Volume::is_returning, edit.stored(Volume::space.key()).is_some());
         edit.set(Volume::space, space);
         edit.set(Volume::path, if space == Id::default() { "" } else { "/extra" }.to_owned());
         Ok(())
@@ -72,10 +72,6 @@ fn a_shared_space_mounts_a_new_volume_but_none_that_was_detached() {
         fs::write(world.mounts().unwrap()["/extra"].join("rows"), "rows").unwrap();
         world.stop().await;
         attach(world, volume, Id::default()).await;
-        let is_marked = |world: &World| {
-            world.replica().record::<VolumeStatus>(volume, world.id(0))?.put_away.then_some(())
-        };
-        world.until("the mark", is_marked).await;
         attach(world, volume, space).await;
         assert_starts_only_unshared(world).await;
         assert_eq!(fs::read(world.mounts().unwrap()["/extra"].join("rows")).unwrap(), b"rows");

@@ -259,7 +259,8 @@ impl World {
     /// Shares the space with a user.
     pub(crate) async fn share(&self, user: Id<User>) {
         self.request("a share", move |edit| {
-            Space::number_share(edit, user);
+            let seen = edit.restore_marks();
+            Space::number_share(edit, user, &seen);
             let ownership = edit.ownership;
             edit.put(Space::shares, &user, ownership);
         })

@@ -259,7 +259,11 @@ impl World {
 
     /// Mounts a dropped volume at the next start. An empty path detaches it.
     pub(crate) async fn attach(&self, name: &str, path: &'static str) {
-        self.edit_volume(name, move |edit| edit.set(Volume::path, path.to_owned())).await;
+        self.edit_volume(name, move |edit| {
+            edit.set(Volume::is_returning, !path.is_empty());
+            edit.set(Volume::path, path.to_owned());
+        })
+        .await;
     }
 
     /// Gives the volume `to` the files of a dropped one at the next start, as release 0.4.0 asks for that.
