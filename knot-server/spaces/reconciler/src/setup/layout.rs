@@ -100,7 +100,7 @@ impl Setup<'_> {
         self.note_user_home(origin, &draft.spec.image).boxed().await?;
         let used = BTreeSet::from_iter(draft.volumes.keys().cloned());
         self.empty_volumes(&used).boxed().await?;
-        volumes::aside::reattach(self.context, self.space, &**self.driver, &used).boxed().await?;
+        volumes::aside::reattach(self.context, self.space, &used).boxed().await?;
         let Draft {
             mut spec,
             mut volumes,

@@ -1,8 +1,8 @@
 //! Gives a declared volume other files or none, and sets the replaced ones aside: as a dropped volume of the space, or as
 //! an archive if they make way for files that were set aside before.
 //!
-//! No file is copied: documents exchange their ids on the engine, in one commit. So after a crash, all files have exactly
-//! one name. Records follow later, and [`release`] corrects those that have not.
+//! No file is copied: documents [`exchange`] their ids on the engine, in one commit. So after a crash, all files have
+//! exactly one name. Records follow later, and [`release`] corrects those that have not.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,6 @@ use knot_core::{
     id::{Author, Id},
     model::{Placement, Reattach, SnapshotRef, Space, Template, Tree, Volume},
     replica::{Batch, Doc, EditError},
-    schema::Edit,
 };
 use knot_engine::{Driver, VolumeSpec};
 use knot_facts::{
@@ -23,7 +22,7 @@ use knot_records::{AsideReason, VolumeStatus};
 use uuid::Uuid;
 
 use super::{
-    change, clear_status, declare, discard_declared, disks, missing::has_files, record_volume,
+    change, clear_status, declare, disks, missing::has_files, record_volume,
     returning::check_guests, spec,
 };
 use crate::{
@@ -38,12 +37,30 @@ const MAX_STEM_LEN: usize = 52;
 /// The names of volumes, each with the name for its old files.
 pub(crate) type OldNames = BTreeMap<String, String>;
 
-/// Chooses the names that the files of these volumes get from [`empty`].
-pub(crate) fn old_names(context: &Context, space: Id<Space>, volumes: &[String]) -> OldNames {
-    let mut all = OldNames::new();
+/// The files that a volume gets in place of its present ones.
+struct Exchange {
+    target: Doc<Volume>,
+    /// Their id on the engine; `None` leaves the volume without files.
+    engine: Option<Uuid>,
+    /// The volume that has them, as its own files or as an archive.
+    source: Option<Doc<Volume>>,
+}
+
+/// Chooses names for the present files of these volumes. No volume of the space has had such a name, or has a higher number.
+pub(crate) fn old_names<'a>(
+    context: &Context,
+    space: Id<Space>,
+    volumes: impl IntoIterator<Item = &'a String>,
+) -> OldNames {
+    let (known, mut all) = (volumes_of(&context.replica, space), OldNames::new());
     for name in volumes {
-        let old = free_name(context, space, name, &all);
-        all.insert(name.clone(), old);
+        let stem = format!("{name:.MAX_STEM_LEN$}-old-");
+        let highest =
+            known.iter().filter_map(|one| one.name.strip_prefix(&stem)?.parse::<u16>().ok()).max();
+        let old = (highest.map_or(1, u32::from)..=u32::MAX)
+            .map(|number| format!("{stem}{number}"))
+            .find(|old| !is_taken(context, space, old) && all.values().all(|one| one != old));
+        all.insert(name.clone(), old.unwrap_or_default());
     }
     all
 }
@@ -57,26 +74,15 @@ pub(crate) async fn empty(
     space: &Doc<Space>,
     names: &OldNames,
 ) -> Result<(), EditError> {
-    if names.values().all(|old| !is_taken(context, space.id(), old)) {
-        origins::note_set(context, space, AsideReason::Emptied, trees(names)).await?;
+    let due = names.iter().filter(|(_, old)| !is_taken(context, space.id(), old));
+    let targets = due.filter_map(|(name, _)| context.replica.get(Volume::id_of(space.id(), name)));
+    let targets = targets.filter(|target| has_files(context, space, target));
+    let all = Vec::from_iter(targets.map(|target| Exchange { target, engine: None, source: None }));
+    if all.is_empty() {
+        return Ok(());
     }
-    for (name, old) in names {
-        let Some(target) = context.replica.get(Volume::id_of(space.id(), name)) else { continue };
-        if is_taken(context, space.id(), old) || !has_files(context, space, &target) {
-            continue;
-        }
-        let mut batch = Batch::new(Author::Server(context.me));
-        set_aside(context, space, &target, old, &mut batch).await?;
-        let volumes_reset_at = space.volumes_reset_at;
-        batch.edit(target.id(), move |edit| {
-            vacate(edit, volumes_reset_at);
-            Ok(())
-        });
-        context.replica.commit(batch).await?;
-        release(context, target.id()).await?;
-        announce(context, space, old).await?;
-    }
-    Ok(())
+    let batch = Batch::new(Author::Server(context.me));
+    exchange(context, space, AsideReason::Emptied, &all, names, batch).await
 }
 
 /// Commits a batch, in which the volumes with these names get these ids on the engine. Sets their files aside, and tells
@@ -85,31 +91,16 @@ pub(crate) async fn replace(
     context: &Context,
     space: &Doc<Space>,
     filled: &[VolumeSpec],
-    mut batch: Batch,
-) -> Result<(), EditError> {
-    let mut names = OldNames::new();
-    for VolumeSpec { id: engine, name, .. } in filled {
-        let id = Volume::id_of(space.id(), name);
-        if let Some(target) = context.replica.get(id).filter(|one| has_files(context, space, one)) {
-            let old = free_name(context, space.id(), name, &names);
-            set_aside(context, space, &target, &old, &mut batch).await?;
-            names.insert(name.clone(), old);
-        }
-        let reattach = Reattach { engine: *engine, volumes_reset_at: space.volumes_reset_at };
-        batch.edit(id, move |edit| {
-            edit.set(Volume::reattach, Some(reattach));
-            Ok(())
-        });
+    batch: Batch,
+) -> Result<(), Failure> {
+    let mut all = Vec::new();
+    for VolumeSpec { id, name, .. } in filled {
+        let target = context.replica.get(Volume::id_of(space.id(), name));
+        let target = target.ok_or_else(|| Failure(format!("the space has no volume {name}")))?;
+        all.push(Exchange { target, engine: Some(*id), source: None });
     }
-    origins::note_set(context, space, AsideReason::Restored, trees(&names)).await?;
-    context.replica.commit(batch).await?;
-    for VolumeSpec { id: engine, name, .. } in filled {
-        hold(context, Volume::id_of(space.id(), name), *engine).await?;
-    }
-    for old in names.values() {
-        announce(context, space, old).await?;
-    }
-    Ok(())
+    let names = old_names(context, space.id(), filled.iter().map(|one| &one.name));
+    Ok(exchange(context, space, AsideReason::Restored, &all, &names, batch).await?)
 }
 
 /// Commits a batch, in which the volumes with these names get the disks that the references name. Their present files
@@ -119,9 +110,9 @@ pub(crate) async fn take_back(
     space: &Doc<Space>,
     driver: &dyn Driver,
     wanted: &BTreeMap<String, SnapshotRef>,
-    mut batch: Batch,
+    batch: Batch,
 ) -> Result<(), Failure> {
-    let (replica, volumes_reset_at) = (&context.replica, space.volumes_reset_at);
+    let replica = &context.replica;
     let listed = driver.list_volumes().await?;
     let mut sets = aside::of(replica, space);
     sets.retain(|one| one.server == context.me);
@@ -130,7 +121,7 @@ pub(crate) async fn take_back(
         check_guests(context, space.id(), &one.set)?;
     }
     let mut disks = Vec::from_iter(sets.into_iter().flat_map(|one| one.disks));
-    let (mut exchanges, mut replaced) = (Vec::new(), BTreeSet::new());
+    let mut exchanges = Vec::new();
     for (name, reference) in wanted {
         // Of two concurrent requests for one disk, the second does not find it.
         let place = disks.iter().position(|disk| disk.reference(space) == *reference);
@@ -138,47 +129,64 @@ pub(crate) async fn take_back(
             let target = disk.targets(replica).into_iter().find(|one| one.name == *name)?;
             let engine = disk.name.parse::<Uuid>().ok()?;
             let exists = listed.as_ref().is_none_or(|all| all.iter().any(|one| one.id == engine));
-            exists.then_some((disk.volume?.id(), disk.is_unused, target, engine))
+            exists.then_some(Exchange { target, engine: Some(engine), source: disk.volume })
         });
-        let Some((source, is_unused, target, engine)) = found else {
-            let why = "the chosen files are no longer on the space's home, or the request is older than a gift";
-            return Err(Failure(why.to_owned()));
-        };
-        if has_files(context, space, &target) {
-            // The record may be that of a former home with the same engine.
-            let present = spec(&target, engine_id(target.id(), &target, Some(space)));
-            record_volume(context, target.id(), &present).await?;
-            replaced.insert(present.id.to_string());
-        }
-        if is_unused {
-            batch.edit(source, move |edit| {
-                vacate(edit, volumes_reset_at);
-                Ok(())
-            });
-        }
-        batch.edit(target.id(), move |edit| {
-            edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
-            Ok(())
-        });
-        exchanges.push((source, target.id(), spec(&target, engine)));
+        let why = "the chosen files are no longer on the space's home, or the request is older than a gift";
+        exchanges.push(found.ok_or_else(|| Failure(why.to_owned()))?);
     }
-    origins::note_set(context, space, AsideReason::Replaced, replaced).await?;
-    replica.commit(batch).await?;
-    for (source, target, taken) in exchanges {
-        release(context, source).await?;
-        record_volume(context, target, &taken).await?;
+    Ok(exchange(context, space, AsideReason::Replaced, &exchanges, &OldNames::new(), batch).await?)
+}
+
+/// Commits a batch, in which volumes get other files. Their present ones become one set: dropped volumes if they have
+/// `names`, and archives otherwise.
+async fn exchange(
+    context: &Context,
+    space: &Doc<Space>,
+    reason: AsideReason,
+    all: &[Exchange],
+    names: &OldNames,
+    mut batch: Batch,
+) -> Result<(), EditError> {
+    let (volumes_reset_at, mut set) = (space.volumes_reset_at, BTreeSet::new());
+    let present = |volume: &Doc<Volume>| engine_id(volume.id(), volume, Some(space));
+    let mut hidden = Vec::new();
+    for Exchange { target, engine, source } in all {
+        match names.get(&target.name) {
+            _ if !has_files(context, space, target) => {}
+            Some(old) => {
+                set_aside(context, space, target, old, &mut batch).await?;
+                set.insert(Tree::Volume(old.clone()).to_string());
+                hidden.push(notices::volume_hidden(&space.name, old));
+            }
+            None => {
+                // The record may be that of a former home with the same engine.
+                record_volume(context, target.id(), &spec(target, present(target))).await?;
+                set.insert(present(target).to_string());
+            }
+        }
+        if let Some(source) = source
+            && *engine == Some(present(source))
+        {
+            point(&mut batch, source.id(), None, volumes_reset_at);
+        }
+        point(&mut batch, target.id(), *engine, volumes_reset_at);
+    }
+    origins::note_set(context, space, reason, set).await?;
+    context.replica.commit_large(batch).await?;
+    for Exchange { target, engine, source } in all {
+        if let Some(source) = source {
+            release(context, source.id()).await?;
+        }
+        // First, so that the files of a dropped volume do not become an archive too.
+        release(context, target.id()).await?;
+        if let Some(engine) = engine {
+            record_volume(context, target.id(), &spec(target, *engine)).await?;
+        }
+    }
+    for notice in hidden {
+        record::warn(context, space.id(), notice).await?;
     }
     Ok(())
-}
-
-/// Returns the trees of the volumes for old files.
-fn trees(names: &OldNames) -> BTreeSet<String> {
-    names.values().map(|old| Tree::Volume(old.clone()).to_string()).collect()
-}
-
-/// Tells the users that the volume `old` has former files.
-async fn announce(context: &Context, space: &Doc<Space>, old: &str) -> Result<(), EditError> {
-    record::warn(context, space.id(), notices::volume_hidden(&space.name, old)).await
 }
 
 /// Returns the part of these names that [`empty`] has carried out.
@@ -205,13 +213,11 @@ pub(crate) async fn create(
     Ok(declare(context, space, &template, &new).await?)
 }
 
-/// Fulfils the requests of release 0.4.0 to reattach dropped volumes, before a start mounts the volumes that are `used`. A request that
-/// no longer fits, or would give guests earlier files, ends, and its volume stays as it is. A replaced volume in which the
-/// engine sees nothing is deleted.
+/// Fulfils the requests of release 0.4.0 to reattach dropped volumes, before a start mounts the volumes that are `used`. A
+/// request that no longer fits, or would give guests earlier files, ends, and its volume stays as it is.
 pub(crate) async fn reattach(
     context: &Context,
     space: &Doc<Space>,
-    driver: &dyn Driver,
     used: &BTreeSet<String>,
 ) -> Result<(), EditError> {
     let mut sources = volumes_of(&context.replica, space.id());
@@ -231,50 +237,21 @@ pub(crate) async fn reattach(
             let notice = notices::volumes_not_restored(&names, &why);
             record::warn(context, space.id(), notice).await?;
         }
-        let (is_due, volumes_reset_at) = (target.is_some(), space.volumes_reset_at);
         let mut batch = Batch::new(Author::Server(context.me));
-        batch.edit(source.id(), move |edit| {
+        batch.edit(source.id(), |edit| {
             edit.set(Volume::replaces, String::new());
-            if is_due {
-                vacate(edit, volumes_reset_at);
-            }
             Ok(())
         });
         let Some(target) = target else {
             context.replica.commit(batch).await?;
             continue;
         };
-        let engine = engine_id(source.id(), &source, Some(space));
-        let replaced = engine_id(target.id(), &target, Some(space));
-        let aside = has_files(context, space, &target)
-            .then(|| free_name(context, space.id(), &target.name, &OldNames::new()));
-        if let Some(aside) = &aside {
-            let tree = Tree::Volume(aside.clone()).to_string();
-            origins::note_set(context, space, AsideReason::Replaced, [tree].into()).await?;
-            set_aside(context, space, &target, aside, &mut batch).await?;
-        }
-        batch.edit(target.id(), move |edit| {
-            edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
-            Ok(())
-        });
-        context.replica.commit(batch).await?;
-        hold(context, target.id(), engine).await?;
-        release(context, source.id()).await?;
-        if let Some(aside) = aside.filter(|_| !target.keep)
-            && is_empty(driver, replaced).await
-        {
-            discard_declared(context, Volume::id_of(space.id(), &aside), replaced).await?;
-        }
+        let engine = Some(engine_id(source.id(), &source, Some(space)));
+        let names = old_names(context, space.id(), [&target.name]);
+        let all = [Exchange { target, engine, source: Some(source) }];
+        exchange(context, space, AsideReason::Replaced, &all, &names, batch).await?;
     }
     Ok(())
-}
-
-/// Returns whether the engine is sure that a volume has nothing.
-async fn is_empty(driver: &dyn Driver, engine: Uuid) -> bool {
-    match driver.images() {
-        Some(images) => images.is_volume_empty(engine).await.unwrap_or(false),
-        None => false,
-    }
 }
 
 /// Removes the ids that another volume of its space has by now from this server's record of a volume. Users could
@@ -297,12 +274,18 @@ pub(super) async fn release(context: &Context, id: Id<Volume>) -> Result<(), Edi
     change(context, id, keep_own).await
 }
 
-/// Drops a volume whose files another one gets. No volume on the engine has its new id, so the name can be declared
-/// again, and then starts empty.
-fn vacate(edit: &mut Edit<'_, Volume>, volumes_reset_at: Placement) {
-    edit.set(Volume::reattach, Some(Reattach { engine: Uuid::new_v4(), volumes_reset_at }));
-    edit.set(Volume::dropped, true);
-    edit.set(Volume::exchanged, true);
+/// Adds an edit that gives a volume an id on the engine. Without one, the volume is dropped, and gets an id that none has.
+/// So its name can be declared again, and then starts empty.
+fn point(batch: &mut Batch, id: Id<Volume>, engine: Option<Uuid>, volumes_reset_at: Placement) {
+    let reattach = Reattach { engine: engine.unwrap_or_else(Uuid::new_v4), volumes_reset_at };
+    batch.edit(id, move |edit| {
+        edit.set(Volume::reattach, Some(reattach));
+        if engine.is_none() {
+            edit.set(Volume::dropped, true);
+            edit.set(Volume::exchanged, true);
+        }
+        Ok(())
+    });
 }
 
 /// Adds to a batch a dropped volume with this name, which has the files of `target`.
@@ -316,8 +299,12 @@ async fn set_aside(
     let (me, volumes_reset_at) = (context.me, space.volumes_reset_at);
     let (id, engine) =
         (Volume::id_of(space.id(), name), engine_id(target.id(), target, Some(space)));
+    let hold = |status: &mut VolumeStatus| {
+        clear_status(status);
+        status.engine_id = Some(engine.to_string());
+    };
     // First, because only a record shows that a dropped volume has files.
-    hold(context, id, engine).await?;
+    change(context, id, hold).await?;
     let (name, old) = (name.to_owned(), target.clone());
     batch.put(id, move |edit| {
         edit.set(Volume::name, name);
@@ -339,34 +326,8 @@ async fn set_aside(
     Ok(())
 }
 
-/// Records the id of a volume on the engine. The one before it does not become an archive.
-async fn hold(context: &Context, id: Id<Volume>, engine: Uuid) -> Result<(), EditError> {
-    let held = |status: &mut VolumeStatus| {
-        clear_status(status);
-        let name = engine.to_string();
-        // The loop of the volumes may have archived an id since the commit.
-        status.archived.retain(|one| *one != name);
-        status.engine_id = Some(name);
-    };
-    change(context, id, held).await
-}
-
 /// Returns whether a volume of a space has ever had this name.
 fn is_taken(context: &Context, space: Id<Space>, name: &str) -> bool {
     let id = Volume::id_of(space, name);
     context.replica.get(id).is_some() || context.replica.tombstone(id).is_some()
-}
-
-/// Returns a name for the former files of a volume, apart from those already `chosen`. No volume of the space has had
-/// it, or has a higher number.
-fn free_name(context: &Context, space: Id<Space>, name: &str, chosen: &OldNames) -> String {
-    let stem = format!("{name:.MAX_STEM_LEN$}-old-");
-    let all = volumes_of(&context.replica, space);
-    let highest =
-        all.iter().filter_map(|one| one.name.strip_prefix(&stem)?.parse::<u16>().ok()).max();
-    let mut names =
-        (highest.map_or(1, u32::from)..=u32::MAX).map(|number| format!("{stem}{number}"));
-    names
-        .find(|name| !is_taken(context, space, name) && chosen.values().all(|one| one != name))
-        .unwrap_or_default()
 }
