@@ -76,6 +76,10 @@ pub struct Snapshot {
     /// Whether the writer knew of such a recovery, and has compared the files. Releases up to 0.3 do not record it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compared: bool,
+    /// Whether these archived files have made way for others within their term. They are not its last files, and can be
+    /// only some of its volumes. Releases up to 0.4 do not record it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub superseded: bool,
     /// The [shares](Space::numbered_shares) that the writer knew before it read the first file. Backups of archives, and
     /// those of releases up to 0.4, have none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

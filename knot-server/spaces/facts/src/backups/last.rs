@@ -33,6 +33,7 @@ pub(crate) fn of_broken_move(replica: &Replica, space: &Doc<Space>) -> Option<Sn
     all.into_iter().find(|one| {
         (one.space, one.reason) == (space.id(), BackupReason::Archived)
             && one.is_intact()
+            && !one.superseded
             && one.files_of.term.saturating_add(1) == space.placement.term
     })
 }

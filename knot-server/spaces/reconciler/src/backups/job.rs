@@ -25,8 +25,8 @@ use knot_facts::{
     failure::Failure,
 };
 use knot_records::{
-    BackupCommands, BackupProgress, BackupReason, Saving, ServicePhase, Snapshot, SnapshotGaps,
-    SpaceBackups, SpaceStatus,
+    AsideReason, BackupCommands, BackupProgress, BackupReason, Saving, ServicePhase, Snapshot,
+    SnapshotGaps, SpaceBackups, SpaceStatus,
 };
 use tokio::time::{sleep, timeout};
 
@@ -407,6 +407,7 @@ impl Backup<'_> {
             guests,
             generation,
             files_of,
+            superseded: self.archives().is_some_and(|one| one.set.reason == AsideReason::Replaced),
             problems,
             gaps: Some(gaps.into()),
             ..Snapshot::default()

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use knot_core::{id::Id, model::ObservedState};
-use knot_facts::{aside::Aside, volumes::engine_id};
+use knot_core::{
+    id::Id,
+    model::{ObservedState, Source, Space},
+};
+use knot_facts::{aside::Aside, last_files::former_holder, volumes::engine_id};
 use knot_records::{AsideReason, BackupReason};
 use uuid::Uuid;
 
@@ -139,6 +142,32 @@ fn a_set_is_taken_back_once_and_that_is_undone_wherever_its_home_is_killed() {
             assert!(!world.notice().contains("no service uses it"), "{}", world.notice());
         });
     }
+}
+
+#[test]
+fn the_backup_of_a_replaced_set_does_not_count_as_the_last_files_of_a_broken_move() {
+    play(12, async |world| {
+        world.enable_store().await;
+        rename_volume(world).await;
+        let set = only_set(world, AsideReason::Undeclared).await;
+        world.oracle.lock().chosen(world.space.uuid(), files(&[("work", "thesis")]));
+        world.request_disk("other", &set).await;
+        world.restart_space().await;
+        world.wait_for_backup(BackupReason::Archived).await;
+        world.spread().await;
+
+        let (home, placement) = (world.id(0), world.doc().next_placement(world.id(1)));
+        world.via = Some(2);
+        world.kill_all(&[0, 1]).await;
+        let handover = world.replica().edit(world.space, world.author(), move |edit| {
+            edit.set(Space::placement, placement);
+            Space::replace_volumes(edit, placement, Source::Copy);
+            Ok(())
+        });
+        handover.await.unwrap();
+        world.delete().await;
+        assert_eq!(former_holder(world.replica(), &world.doc()), Some(home));
+    });
 }
 
 #[test]
