@@ -43,7 +43,10 @@ async fn a_share_from_beyond_a_partition_rests_until_it_is_repeated_after_a_run(
     share(&b).await.ok();
     cluster.heal().await;
     // Neither the history nor a later restore lets it count.
-    restores::name(&cluster.a.replica, space.parse().unwrap()).await.unwrap();
+    restores::name(&cluster.a.replica, space.parse().unwrap())
+        .await
+        .map_err(|failure| failure.0)
+        .unwrap();
     restore(&cluster.a, &space, Generation::default()).await;
     cluster.sync().await;
     for (server, admin) in [(&cluster.a, &a), (&cluster.b, &b)] {
@@ -82,7 +85,7 @@ async fn a_share_of_release_0_4_rests_only_if_a_restore_is_concurrent() {
         if order == "before" {
             restore(&cluster.a, &space, Generation::default()).await;
         }
-        restores::name(&cluster.a.replica, id).await.unwrap();
+        restores::name(&cluster.a.replica, id).await.map_err(|failure| failure.0).unwrap();
         assert_eq!(cluster.a.space(&space).has_missed_restore(guest), rests, "{order}");
     }
 }

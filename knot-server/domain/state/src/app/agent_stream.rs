@@ -419,8 +419,9 @@ mod tests {
                     sleep(Duration::from_secs(1)).await;
                     return Err(ReachError::NoAgent { why: AGENT_MISSING.to_owned() });
                 }
+                let silence = futures_util::stream::pending::<std::io::Result<&[u8]>>();
                 Ok((
-                    Box::new(tokio::io::simplex(1).0) as AgentReader,
+                    Box::new(tokio_util::io::StreamReader::new(silence)) as AgentReader,
                     Box::new(tokio::io::sink()) as AgentWriter,
                 ))
             })

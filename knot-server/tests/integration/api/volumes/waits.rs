@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use futures_util::FutureExt as _;
 use knot_core::{id::Id, model::Space};
-use knot_records::{Snapshot, SpaceBackups};
+use knot_records::{BackupReason, Snapshot, SpaceBackups};
 use knot_server_rules::spaces::backups::{aside, find_readable};
 use knot_server_state::{
     access::Caller,
@@ -68,7 +68,8 @@ impl Scene {
         let (replica, subject) = (&self.server.replica, SpaceBackups::subject(self.space));
         wait_until(replica, || replica.get(self.space).unwrap().backup_request > 0).await;
         meanwhile.await;
-        let mut written = self.stored.snapshot.clone();
+        let reason = BackupReason::BeforeRestore;
+        let mut written = Snapshot { reason, ..self.stored.snapshot.clone() };
         written.reference.id = "ab".repeat(32);
         let snapshots = vec![self.stored.snapshot.clone(), written];
         let record = SpaceBackups { snapshots, served: 1, ..SpaceBackups::default() };
