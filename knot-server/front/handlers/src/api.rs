@@ -45,6 +45,8 @@ mod volumes;
 mod websocket;
 mod write_policy;
 
+use std::sync::LazyLock;
+
 use axum::{Router, http::header, routing::get};
 use knot_server_state::{
     app::App,
@@ -70,11 +72,12 @@ fn all() -> Vec<Endpoint> {
 
 /// Returns the routes under `/api/v1`.
 pub fn endpoints() -> Router<App> {
-    let all = all();
-    let text = description::of(&all).to_pretty_json().unwrap_or_default();
-    let description = get(async move || ([(header::CONTENT_TYPE, "application/json")], text));
+    static TEXT: LazyLock<String> =
+        LazyLock::new(|| openapi().to_pretty_json().unwrap_or_default());
+    let description = get(async || ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str()));
     // With complete paths: axum's `nest` would give each request a new URI.
-    all.into_iter()
+    all()
+        .into_iter()
         .fold(Router::new(), |api, one| api.route(one.route.path, one.handler))
         .route("/api/v1/openapi.json", description)
         .route("/api/v1/{*path}", axum::routing::any(no_such_path))
