@@ -26,15 +26,11 @@ use knot_server_monitoring::activity::{self, Log};
 use knot_server_rules::accounts::users::{self, Reset};
 use knot_server_state::{
     app::{App, Parts, RestoreGate},
-    auth::{self, Keys, NewToken, Passwords},
+    auth::{self, Keys, NewToken},
 };
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::{
-    net::TcpListener,
-    sync::{OnceCell, watch},
-    time::timeout,
-};
+use tokio::{net::TcpListener, sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -49,6 +45,9 @@ pub(crate) use self::{
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// The password of every user that the fixture creates.
 pub(crate) const PASSWORD: &str = "correct horse";
+/// Its hash at the lowest cost. The usual cost would be a third of the time of most tests.
+const CHEAP_HASH: &str =
+    "$argon2id$v=19$m=8,t=1,p=1$6H2A3E8fSGnmrFj437vUTg$bLCMkz/a7Q7LVwBOeoWHJKdMBpgRHRtWWrWyE7FVJyE";
 
 /// A server with its replica and HTTP API.
 pub(crate) struct Server {
@@ -69,7 +68,8 @@ pub(crate) struct Server {
 /// `root`.
 pub(crate) async fn start_server() -> Server {
     let server = start_server_named("alpha", &["local", "docker"]).await;
-    users::ensure_admin(&server.replica, "root", PASSWORD).await.unwrap();
+    let root = users::make_admin(&server.replica, "root", None).await.unwrap();
+    server.set_password(root).await;
     server
 }
 
@@ -243,18 +243,20 @@ impl Server {
 
     /// Creates a user with built-in roles, and returns a client with an API token.
     pub(crate) async fn create_user_with(&self, name: &str, roles: &[&str]) -> Client {
-        static HASH: OnceCell<String> = OnceCell::const_new();
-        let hash = || async { Passwords::default().hash(PASSWORD).await.unwrap() };
-        let hash = HASH.get_or_init(hash).await.clone();
         let (id, author) = (Id::<User>::from_uuid(Uuid::now_v7()), self.author());
         let roles = roles.iter().map(|&role| role.to_owned()).collect();
         users::create(&self.replica, id, name, roles, author).await.unwrap();
-        users::reset(&self.replica, id, Reset::with_password(hash), author).await.unwrap();
+        self.set_password(id).await;
         let (name, scopes) = ("test".to_owned(), ["all".to_owned()].into());
         let new = NewToken { name, scopes, ..NewToken::default() };
         let user = self.replica.get(id).unwrap();
         let token = auth::create_token(&self.app.keys, &self.replica, &user, new, author).await;
         Client { token: Some(token.unwrap().0), ..self.anonymous() }
+    }
+
+    async fn set_password(&self, user: Id<User>) {
+        let reset = Reset::with_password(CHEAP_HASH.to_owned());
+        users::reset(&self.replica, user, reset, self.author()).await.unwrap();
     }
 
     /// Publishes the status of a space, as its home would. This server must be the home.
