@@ -33,3 +33,13 @@ pub fn last_set(replica: &Replica, space: Id<Space>, tree: &Tree) -> AsideSet {
     let sets = records.iter().filter_map(|(_, record)| record.set_of(&key));
     sets.max_by_key(|set| set.last_used).cloned().unwrap_or_default()
 }
+
+/// Like [`last_set`], if no space has used the volume since. Detaching a volume records no set, so the result for one that
+/// has been attached names no user.
+pub fn untouched_set(replica: &Replica, space: Id<Space>, tree: &Tree) -> AsideSet {
+    let volume = replica.get(tree.volume(space));
+    match volume.is_some_and(|one| one.fields().contains_key(Volume::is_returning.key())) {
+        true => AsideSet::default(),
+        false => last_set(replica, space, tree),
+    }
+}

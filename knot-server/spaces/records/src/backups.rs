@@ -84,9 +84,22 @@ pub struct Snapshot {
     /// those of releases up to 0.4, have none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub guests: BTreeMap<Id<User>, u64>,
+    /// The volumes because of which `guests` lacks a share, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_files: Option<Box<OldFiles>>,
     /// Whether the store or the keeper has lost a part of the snapshot, or all of it. A later backup can bring that back.
     #[serde(default, skip_serializing_if = "is_default")]
     pub damaged: bool,
+}
+
+/// The unused volumes and previous changes in a [`Snapshot`] that a guest has not had.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OldFiles {
+    /// The names of these volumes.
+    pub volumes: BTreeSet<String>,
+    /// The shares that gave access to all other trees of the snapshot.
+    pub other_guests: BTreeMap<Id<User>, u64>,
 }
 
 /// The missing parts of a [`Snapshot`]. Paths begin with that of a tree, and need not be UTF-8.

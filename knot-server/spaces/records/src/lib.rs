@@ -21,8 +21,8 @@ mod workspace;
 pub use aside::{AsideReason, AsideRecord, AsideSet, Saving};
 pub use audience::Audience;
 pub use backups::{
-    BackupCommands, BackupFailure, BackupProgress, BackupReason, Shortage, Snapshot, SnapshotGaps,
-    SpaceBackups,
+    BackupCommands, BackupFailure, BackupProgress, BackupReason, OldFiles, Shortage, Snapshot,
+    SnapshotGaps, SpaceBackups,
 };
 pub use basis::StartBasis;
 pub use disk::DiskRecord;

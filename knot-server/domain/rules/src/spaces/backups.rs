@@ -13,7 +13,7 @@ use knot_backups::{
 };
 use knot_core::{
     id::Id,
-    model::{DesiredState, SnapshotRef, Space},
+    model::{DesiredState, SnapshotRef, Space, Tree},
     replica::{Committed, Doc},
 };
 use knot_facts::{aside::Aside, backups::Coverage};
@@ -24,7 +24,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use self::{new_space::Part, paths::Paths};
+use self::{new_space::Part, paths::Paths, volumes::Choice};
 use super::{
     backup_access::check_owner,
     before_share, change, duplicate, keeper_reach,
@@ -136,8 +136,8 @@ async fn restore(
     key: &str,
     backup: &str,
 ) -> Result<Committed<Space>, Problem> {
-    let (space, snapshot) = find_to_restore(app, caller, key, backup).await?;
-    let (caller, space) = confirm_restore(app, caller, space.id(), &snapshot)?;
+    let (space, snapshot) = find_to_restore(app, caller, (key, backup), None).await?;
+    let (caller, space) = confirm_restore(app, caller, space.id(), &snapshot, None)?;
     let work = newer_work::of(app, &space, &snapshot);
     change(app, &caller, &space, move |edit| {
         if let Some(work) = &work {
@@ -150,18 +150,18 @@ async fn restore(
     .await
 }
 
-/// Returns a space and one of its backups, if that can replace volumes of the space now. This waits, so
-/// [`confirm_restore`] must follow.
+/// Returns a space and one of its backups, if that can replace the volumes of a `choice`, or else all files, now. This
+/// waits, so [`confirm_restore`] must follow.
 async fn find_to_restore(
     app: &App,
     caller: &Caller,
-    key: &str,
-    backup: &str,
+    (key, backup): (&str, &str),
+    choice: Option<&Choice>,
 ) -> Result<(Doc<Space>, Snapshot), Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     let snapshot = find(app, caller, &space, backup)?;
     let space = to_change(app, caller, key, SpaceAction::Volumes)?;
-    confirm_restore(app, caller, space.id(), &snapshot)?;
+    confirm_restore(app, caller, space.id(), &snapshot, choice)?;
     keeper_reach::check(app, &snapshot.reference)?;
     check_can_restart(app, &space, space.placement.server).await?;
     check_with_home(app, &space).await?;
@@ -176,12 +176,15 @@ fn confirm_restore(
     caller: &Caller,
     space: Id<Space>,
     snapshot: &Snapshot,
+    choice: Option<&Choice>,
 ) -> Result<(Caller, Doc<Space>), Problem> {
     let (caller, key) = (caller.after_wait(app)?, space.to_string());
     let space = Lookup::new(app).find_to_enter(&caller, &key)?;
     check_owner(app, &caller, &space, snapshot.clone())?;
     to_change(app, &caller, &key, SpaceAction::Volumes)?;
-    before_share::check_restore(&space, snapshot)?;
+    let names = choice.map(|choice| volumes::names_of(app, &space, choice));
+    let trees = names.map(|names| Vec::from_iter(names.into_iter().map(Tree::Volume)));
+    before_share::check_trees(&space, snapshot, trees.as_deref())?;
     check_home(app, &space)?;
     duplicate::check_not_copied(app, &space)?;
     Ok((caller, space))

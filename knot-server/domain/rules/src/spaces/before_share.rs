@@ -4,7 +4,7 @@ use knot_backups::volumes::audience::{Readers, is_present};
 use knot_core::{
     generation::Generation,
     id::{Id, ServerId},
-    model::{Space, SystemVolume, User, Volume},
+    model::{Space, SystemVolume, Tree, User, Volume},
     replica::{Doc, Replica},
     schema::Edit,
 };
@@ -39,7 +39,8 @@ pub(super) fn check_backup(
     let name = &space.name;
     let detail = format!(
         "cannot open the backup: it can have files from a time when you had no access to {name}; ask its owner, or write \
-         a new one with `knot backup now {name}` once the space has no unused volumes or previous changes"
+         a new one with `knot backup now {name}` once the space has no previous changes, and no unused volumes from \
+         such a time"
     );
     Err(Problem::new(Code::NotFound, detail))
 }
@@ -50,6 +51,25 @@ pub(super) fn check_restore<'a>(
     files: impl Into<Readers<'a>>,
 ) -> Result<(), Problem> {
     check_guests(space, files.into(), "restore the files into", "restore a backup into a new space")
+}
+
+/// Like [`check_restore`], for some `trees` of a backup, or else for all of it.
+pub(super) fn check_trees(
+    space: &Doc<Space>,
+    snapshot: &Snapshot,
+    trees: Option<&[Tree]>,
+) -> Result<(), Problem> {
+    let readers = trees.map_or(Readers::from(snapshot), |trees| Readers::of_trees(snapshot, trees));
+    let Err(problem) = check_restore(space, readers) else { return Ok(()) };
+    let suits_rest = check_restore(space, Readers::of_trees(snapshot, &[])).is_ok();
+    let Some(old) = snapshot.old_files.as_ref().filter(|_| suits_rest) else { return Err(problem) };
+    let detail = format!(
+        "cannot restore the files into {}: the backup has old files that are not for its guests, in {}; restore only a \
+         path or a volume that was in use, or end the shares first",
+        space.name,
+        Vec::from_iter(old.volumes.iter().map(String::as_str)).join(", ")
+    );
+    Err(Problem::new(Code::Forbidden, detail))
 }
 
 /// Refuses to attach a volume to a space whose guests may not have its files. Only the set of an unused volume says who has

@@ -28,7 +28,7 @@ use crate::spaces::place;
 /// The [`LastFiles`] of a space, as users are told of them.
 #[derive(Debug)]
 pub(crate) enum Files {
-    Backup(Snapshot),
+    Backup(Box<Snapshot>),
     /// The volumes on the engine of its home.
     Volumes {
         volumes: Vec<Doc<Volume>>,
@@ -74,7 +74,7 @@ impl fmt::Display for Absence {
 impl Files {
     pub(crate) fn of(replica: &Replica, space: &Doc<Space>) -> Self {
         match LastFiles::of(replica, space, |server| is_online(replica, server)) {
-            LastFiles::Backup(snapshot) => Self::Backup(snapshot),
+            LastFiles::Backup(snapshot) => Self::Backup(Box::new(snapshot)),
             LastFiles::Volumes { volumes, home, backup } => {
                 let absence = Absence::of(replica, space, &volumes, backup);
                 Self::Volumes { volumes, home, absence }
@@ -107,7 +107,7 @@ impl Files {
                     let term = plan.document().placement.term;
                     set(&mut plan.fields, Space::restore_term, term);
                 }
-                plan.backup = Some(Box::new(snapshot));
+                plan.backup = Some(snapshot);
             }
             Self::Volumes { volumes, .. } => {
                 volumes.iter().for_each(|volume| reattach(plan, volume));

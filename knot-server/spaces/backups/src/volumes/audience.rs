@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, iter::successors};
 
 use knot_core::{
     id::Id,
-    model::{Source, Space, User},
+    model::{Source, Space, Tree, User},
     replica::{Doc, Replica},
 };
 use knot_records::{AsideSet, Snapshot};
@@ -37,7 +37,18 @@ impl<'a> From<&'a AsideSet> for Readers<'a> {
     }
 }
 
-impl Readers<'_> {
+impl<'a> Readers<'a> {
+    /// Returns the readers of these trees of a snapshot. Its other trees can have fewer.
+    pub fn of_trees(snapshot: &'a Snapshot, trees: &[Tree]) -> Self {
+        let all = Self::from(snapshot);
+        let Some(old) = &snapshot.old_files else { return all };
+        let is_old = |tree: &Tree| matches!(tree, Tree::Volume(name) if old.volumes.contains(name));
+        match trees.iter().any(is_old) {
+            true => all,
+            false => Self { guests: &old.other_guests, ..all },
+        }
+    }
+
     /// Returns the guests of a space who may not have the files. A former owner may have those of that time.
     pub fn excluded_guests(self, id: Id<Space>, space: &Space) -> Vec<Id<User>> {
         let may_have = |guest| self.owner == Some(guest) || self.have_share(id, space, guest);

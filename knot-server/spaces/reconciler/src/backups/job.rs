@@ -9,12 +9,13 @@ use std::{
 use bytes::Bytes;
 use knot_backups::volumes::{
     Writer,
+    audience::Readers,
     gaps::{has_all_trees, may_be_torn},
 };
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
-    model::{Placement, Source, Space},
+    model::{Placement, Source, Space, Tree, User},
 };
 use knot_facts::{
     aside::archives::Archives,
@@ -23,10 +24,11 @@ use knot_facts::{
         due::{Facts, Job, last_use},
     },
     failure::Failure,
+    put_away::untouched_set,
 };
 use knot_records::{
-    AsideReason, BackupCommands, BackupProgress, BackupReason, Saving, ServicePhase, Snapshot,
-    SnapshotGaps, SpaceBackups, SpaceStatus,
+    AsideReason, BackupCommands, BackupProgress, BackupReason, OldFiles, Saving, ServicePhase,
+    Snapshot, SnapshotGaps, SpaceBackups, SpaceStatus,
 };
 use tokio::time::{sleep, timeout};
 
@@ -363,10 +365,7 @@ impl Backup<'_> {
             set.saving.as_ref()?.owner.or_else(|| archives::last_owner(self.context, *origin))
         });
         let owner = Some(of_archives.unwrap_or_else(|| facts.space.owner()));
-        let guests = match self.may_have_old_files() {
-            true => BTreeMap::new(),
-            false => knot_facts::guests::entitled(&self.context.replica, facts.id, &facts.space),
-        };
+        let (guests, old_files) = self.audience();
         // A repeated backup of archives has the same moment, and so takes the place of the earlier one.
         let time = self.repeated().and_then(|earlier| earlier.time).unwrap_or(time);
         let good = facts
@@ -405,6 +404,7 @@ impl Backup<'_> {
             },
             owner,
             guests,
+            old_files,
             generation,
             files_of,
             superseded: self.archives().is_some_and(|one| one.set.reason == AsideReason::Replaced),
@@ -415,19 +415,38 @@ impl Backup<'_> {
         self.written(draft.commit(facts.space.name.clone(), snapshot).await).map(Some)
     }
 
-    /// Returns whether the backup can have files that are older than each share.
-    fn may_have_old_files(&self) -> bool {
+    /// Returns the guests who may have all of the backup, and the old files that exclude further ones.
+    fn audience(&self) -> (BTreeMap<Id<User>, u64>, Option<Box<OldFiles>>) {
+        if self.may_have_unknown_files() {
+            return (BTreeMap::new(), None);
+        }
+        let Self { context, facts, .. } = self;
+        let mut guests = knot_facts::guests::entitled(&context.replica, facts.id, &facts.space);
+        let mut old = OldFiles { other_guests: guests.clone(), ..OldFiles::default() };
+        let mut trees = Vec::from_iter(self.tally.listings.lock().keys().cloned());
+        trees.retain(|tree| files::volumes::is_old(&context.replica, facts.id, tree));
+        for tree in trees {
+            // Previous changes are in no set, so they exclude each guest.
+            let set = untouched_set(&context.replica, facts.id, &tree);
+            let excluded = Readers::from(&set).excluded_guests(facts.id, &facts.space);
+            guests.retain(|guest, _| !excluded.contains(guest));
+            if let Tree::Volume(name) = tree
+                && excluded.iter().any(|guest| old.other_guests.contains_key(guest))
+            {
+                old.volumes.insert(name);
+            }
+        }
+        (guests, (!old.volumes.is_empty()).then(|| Box::new(old)))
+    }
+
+    /// Returns whether any tree of the backup can have files that are older than each share.
+    fn may_have_unknown_files(&self) -> bool {
         let Self { context, facts, .. } = self;
         // Only a start finds out which of the volumes that have arrived are unused.
         let started = facts.status.generation;
         let has_started = started.n > 0 && started.term >= facts.space.volumes_reset_at.term;
-        let is_old = |tree| files::volumes::is_old(&context.replica, facts.id, tree);
-        let trees = Vec::from_iter(self.tally.listings.lock().keys().cloned());
         let returning = knot_facts::put_away::returning(&context.replica, facts.id);
-        self.reason == BackupReason::Archived
-            || !has_started
-            || trees.iter().any(is_old)
-            || !returning.is_empty()
+        self.reason == BackupReason::Archived || !has_started || !returning.is_empty()
     }
 
     /// Returns the keeper if it has failed. The choice has its own patience with absent keepers, but a user has none.

@@ -15,7 +15,7 @@ use knot_facts::{
     failure::Failure,
     put_away::last_set,
 };
-use knot_records::{AsideReason, AsideRecord, AsideSet};
+use knot_records::{AsideReason, AsideRecord, AsideSet, SpaceStatus};
 use uuid::Uuid;
 
 use crate::{context::Context, record};
@@ -58,13 +58,20 @@ pub(super) async fn note_set(
     if disks.is_empty() {
         return Ok(());
     }
+    // The first start finds the unused volumes among the files that a space has begun with. No guest has had those.
+    let records = context.replica.all_records::<SpaceStatus>(space.id());
+    let has_run = records.iter().any(|(_, status)| status.last_run().n > 0);
+    let guests = match has_run {
+        true => knot_facts::guests::entitled(&context.replica, space.id(), space),
+        false => BTreeMap::new(),
+    };
     let set = AsideSet {
         id: Uuid::new_v4().simple().to_string(),
         reason,
         owner: Some(space.owner()),
         space: space.id(),
-        guests: knot_facts::guests::entitled(&context.replica, space.id(), space),
-        was_shared: knot_facts::guests::hides_old_files(space),
+        guests,
+        was_shared: has_run && knot_facts::guests::hides_old_files(space),
         time: Some(context.replica.now()),
         last_used: last_use(&record::read(context, space.id())),
         disks,

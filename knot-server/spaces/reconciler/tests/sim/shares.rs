@@ -234,3 +234,65 @@ fn a_template_gives_a_guest_no_unused_volume_that_has_returned_from_a_backup() {
         assert!(cause.contains("would use volume data again"), "{cause}");
     });
 }
+
+#[test]
+fn a_backup_is_for_a_guest_who_has_had_its_unused_volume_to_the_end() {
+    play(7, async |world| {
+        world.share(GUEST).await;
+        save_diary(world).await;
+        drop_volume(world).await;
+        world.write("work", "tidy");
+        let dropped = world.back_up().await;
+        assert!(dropped.roots.contains_key("volumes/data"), "{dropped:?}");
+        // No set says who has had access while the volume was attached.
+        for path in ["/old", ""] {
+            world.attach("data", path).await;
+            world.restart_space().await;
+        }
+        let detached = world.back_up().await;
+        assert_eq!([dropped, detached].map(|one| world.is_for_guests(&one)), [true, false]);
+    });
+}
+
+#[test]
+fn a_shared_space_gets_only_the_used_volumes_of_a_backup_with_an_earlier_one() {
+    play(7, async |world| {
+        save_diary(world).await;
+        drop_volume(world).await;
+        world.write("work", "tidy");
+        world.share(GUEST).await;
+        world.spread().await;
+        let backup = world.back_up().await;
+        assert!(!world.is_for_guests(&backup), "{backup:?}");
+        world.write("work", "mistake");
+        world.stop().await;
+        let tidy = [("work", "tidy")];
+        world.oracle.lock().chosen(world.space.uuid(), files(&tidy));
+        world.request_volume("other", &backup).await;
+        world.try_start().await.unwrap();
+        world.assert_files(&tidy);
+        world.stop().await;
+        world.request_restore(backup.reference, files(&tidy)).await;
+        assert_starts_only_unshared(world).await;
+    });
+}
+
+#[test]
+fn the_guest_of_a_new_space_gets_no_unused_volume_of_its_first_files() {
+    play(7, async |world| {
+        save_diary(world).await;
+        drop_volume(world).await;
+        world.write("work", "tidy");
+        let source = Source::Snapshot(world.back_up().await.reference);
+        let new = world.create_on(0, "new", world.template, move |edit, placement| {
+            Space::replace_volumes(edit, placement, source);
+        });
+        world.space = new.await;
+        world.oracle.lock().chosen(world.space.uuid(), files(&[("work", "tidy")]));
+        world.share(GUEST).await;
+        world.try_start().await.unwrap();
+        let backup = world.back_up().await;
+        assert!(backup.roots.contains_key("volumes/data"), "{backup:?}");
+        assert!(!world.is_for_guests(&backup), "{backup:?}");
+    });
+}

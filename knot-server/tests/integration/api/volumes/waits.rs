@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use futures_util::FutureExt as _;
 use knot_core::{id::Id, model::Space};
-use knot_records::{BackupReason, Snapshot, SpaceBackups};
+use knot_records::{BackupReason, OldFiles, Snapshot, SpaceBackups};
 use knot_server_rules::spaces::backups::{aside, find_readable};
 use knot_server_state::{
     access::Caller,
@@ -107,6 +107,23 @@ async fn the_restore_of_a_volume_follows_what_has_changed_during_its_backup() {
         let space = scene.server.replica.get(scene.space).unwrap();
         assert_eq!(space.volume_restores.is_empty(), refusal.is_some(), "{change}");
     }
+}
+
+#[tokio::test]
+async fn old_files_in_a_backup_do_not_prevent_the_restore_of_another_volume() {
+    let mut scene = Scene::start().await;
+    scene.change("shares").await;
+    let other_guests = scene.server.replica.get(scene.space).unwrap().numbered_shares();
+    let old = OldFiles { volumes: ["data-old-1".to_owned()].into(), other_guests };
+    scene.stored.snapshot.old_files = Some(Box::new(old));
+    scene.stored.give_to(&scene.server, &scene.space.to_string()).await;
+    assert_eq!(scene.bert.get("/spaces/web/backups").await.ok()["backups"], json!([]));
+    let path = format!("/spaces/web/backups/{}/restore", scene.backup());
+    let refused = scene.anna.post(&path, json!({})).await.problem("forbidden");
+    assert!(refused["detail"].to_string().contains("its guests, in data-old-1;"), "{refused}");
+    let restore = scene.anna.post(&path, json!({"volumes": ["data"]}));
+    let (response, ()) = tokio::join!(restore, scene.back_up_after(async {}));
+    response.ok();
 }
 
 #[tokio::test]

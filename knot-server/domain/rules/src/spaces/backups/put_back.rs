@@ -79,7 +79,8 @@ pub async fn put_back(
     };
     let check_guests = || {
         let now = app.replica.get(space.id()).unwrap_or_else(|| space.clone());
-        before_share::check_restore(&now, snapshot).map(|()| now.numbered_shares())
+        let trees = tree_of(path).map(|tree| vec![tree]);
+        before_share::check_trees(&now, snapshot, trees.as_deref()).map(|()| now.numbered_shares())
     };
     let (top, below) = paths.in_space(place).ok_or_else(|| {
         let why =

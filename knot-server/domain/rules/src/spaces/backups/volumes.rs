@@ -38,9 +38,9 @@ pub(super) async fn restore(
     (key, backup): (&str, &str),
     choice: Choice,
 ) -> Result<Committed<Space>, Problem> {
-    let (space, snapshot) = find_to_restore(app, caller, key, backup).await?;
+    let (space, snapshot) = find_to_restore(app, caller, (key, backup), Some(&choice)).await?;
     let confirm = || -> Result<(Caller, Doc<Space>, Vec<String>), Problem> {
-        let (caller, now) = confirm_restore(app, caller, space.id(), &snapshot)?;
+        let (caller, now) = confirm_restore(app, caller, space.id(), &snapshot, Some(&choice))?;
         to_change(app, &caller, &now.id().to_string(), SpaceAction::Run)?;
         let names = choose(app, &now, &snapshot, choice.clone())?;
         check_release(app, &now)?;
@@ -121,6 +121,18 @@ pub fn replaceable(app: &App, space: &Doc<Space>) -> Vec<Doc<Volume>> {
     all
 }
 
+/// Returns the names of the chosen volumes, which need not exist.
+pub(super) fn names_of(app: &App, space: &Doc<Space>, choice: &Choice) -> Vec<String> {
+    match choice {
+        Choice::Volumes(names) => names.clone(),
+        Choice::Service(service) => {
+            let all = replaceable(app, space);
+            let own = all.iter().filter(|one| !service.is_empty() && one.service == *service);
+            own.map(|one| one.name.clone()).collect()
+        }
+    }
+}
+
 /// Returns the names of the chosen volumes, if a backup has all their files.
 pub(super) fn choose(
     app: &App,
@@ -143,21 +155,12 @@ pub(super) fn choose(
         };
         Problem::new(Code::InvalidValue, detail)
     };
-    let names = match choice {
-        Choice::Volumes(names) => names,
-        Choice::Service(service) => {
-            let own = all.iter().filter(|one| !service.is_empty() && one.service == service);
-            let names = Vec::from_iter(own.map(|one| one.name.clone()));
-            if names.is_empty() {
-                return Err(unknown(
-                    "service",
-                    &service,
-                    all.iter().map(|one| &*one.service).collect(),
-                ));
-            }
-            names
-        }
-    };
+    let names = names_of(app, space, &choice);
+    if let Choice::Service(service) = choice
+        && names.is_empty()
+    {
+        return Err(unknown("service", &service, all.iter().map(|one| &*one.service).collect()));
+    }
     for name in &names {
         if all.iter().all(|one| one.name != *name) {
             return Err(unknown("volume", name, all.iter().map(|one| &*one.name).collect()));

@@ -58,10 +58,10 @@ impl Opened {
         }
         let space = context.replica.get(id);
         if !space.is_some_and(|space| audience::is_present(id, &space, &self.snapshot)) {
-            all.push(Readers::from(&self.snapshot));
+            all.push(Readers::of_trees(&self.snapshot, trees));
         }
         if trees.iter().any(|tree| gaps::has_gap_in(&self.snapshot, tree.to_string().as_bytes())) {
-            all.extend(self.sources.iter().map(Readers::from));
+            all.extend(self.sources.iter().map(|one| Readers::of_trees(one, trees)));
         }
         all
     }
