@@ -45,7 +45,7 @@ use self::{last_backup::BackupCheck, undeleted::pass_to_undeleted};
 pub(crate) use self::{
     mount::{mark_dropped, mount},
     retained::is_gone,
-    returning::{admit_files, check_guests},
+    returning::{admit_files, check_declared, check_guests},
     trees::{
         attach_copy, declare, declare_filled, discard_declared, forget, incoming, is_old,
         is_recorded, mark_as_cache, note_image_path, note_service, note_successor, replace,

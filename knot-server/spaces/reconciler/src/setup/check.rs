@@ -12,7 +12,10 @@ use knot_records::{SetupProblemKind, SpaceStatus, StartBasis};
 use serde_json::json;
 
 use super::{Setup, basis, saved::Saved, systems::RETENTION};
-use crate::context::own_images::check_image;
+use crate::{
+    context::own_images::check_image,
+    files::volumes::{OTHER_VOLUMES, check_declared},
+};
 
 /// One mebibyte, in bytes.
 const MIB: u64 = 1 << 20;
@@ -22,13 +25,15 @@ impl Setup<'_> {
     ///
     /// The images must be available, and have their users. The template's image must have no file
     /// where a volume needs a directory, unless the space is a development container or changes its
-    /// engine. A system that gets a new container needs room for its changes a second time.
+    /// engine. A system that gets a new container needs room for its changes a second time. The template
+    /// must declare no unused volume that the guests have not had.
     pub(crate) async fn check(
         &self,
         running: &SpaceStatus,
         progress: &Progress,
     ) -> Result<(), Failure> {
         self.plain.check()?;
+        self.check_unused_volumes()?;
         if let Some(images) = self.driver.images() {
             self.check_images(images, running, progress).await?;
         }
@@ -52,6 +57,16 @@ impl Setup<'_> {
     pub(crate) fn fits_guests(&self) -> bool {
         !self.grants.has_owners_variable
             && (self.space.is_apart() || !self.driver.platform().runs_containers())
+    }
+
+    /// Checks the volumes of the template and of its services. Only the start knows those of a repository.
+    fn check_unused_volumes(&self) -> Result<(), Failure> {
+        let mut declared = self.template.volumes.clone();
+        for name in self.template_services().into_iter().flat_map(|one| one.volumes.into_values()) {
+            let path = format!("{OTHER_VOLUMES}/{name}");
+            declared.entry(name).or_insert(path);
+        }
+        check_declared(self.context, self.space, &declared).map(drop)
     }
 
     async fn check_images(

@@ -296,3 +296,32 @@ fn the_guest_of_a_new_space_gets_no_unused_volume_of_its_first_files() {
         assert!(!world.is_for_guests(&backup), "{backup:?}");
     });
 }
+
+#[test]
+fn a_shared_space_keeps_running_if_its_template_asks_for_an_earlier_volume() {
+    play(7, async |world| {
+        world.start().await;
+        world.write("work", "diary");
+        drop_volume(world).await;
+        world.share(GUEST).await;
+        world.restart_space().await;
+        let running = world.status().generation;
+        world.declare(&[("other", "/data"), ("data", "/old")]).await;
+        world.request_restart().await;
+        let is_refused = |world: &World| world.notice().contains("the space keeps running");
+        world.until("the refusal", |world| is_refused(world).then_some(())).await;
+        assert!(world.notice().contains("must end the shares, then attach"), "{}", world.notice());
+        assert_eq!(world.status().generation, running);
+        world.assert_files(&[]);
+
+        world.stop().await;
+        let unshare = world.replica().edit(world.space, world.author(), |edit| {
+            edit.remove_entry(Space::shares, &GUEST);
+            edit.set(Space::had_guests, true);
+            Ok(())
+        });
+        unshare.await.unwrap();
+        let cause = world.try_start().await.unwrap_err();
+        assert!(cause.contains("its owner must attach it"), "{cause}");
+    });
+}

@@ -15,6 +15,7 @@ use knot_facts::{
     put_away::{self, last_set},
     volumes::old_files,
 };
+use knot_records::AsideSet;
 
 use crate::{context::Context, record};
 
@@ -62,8 +63,10 @@ pub(super) async fn admit(
     space: &Doc<Space>,
     template: &Template,
 ) -> Result<(), Failure> {
-    admit_declared(context, space, template).await?;
     let (replica, id) = (&context.replica, space.id());
+    let declared = check_declared(context, space, &template.volumes)?;
+    let readers = Vec::from_iter(declared.iter().map(Readers::from));
+    admit_files(context, id, &readers).await?;
     for volume in put_away::returning(replica, id) {
         let set = last_set(replica, id, &volume.tree(volume.id()));
         admit_files(context, id, &[Readers::from(&set)]).await.map_err(|Failure(why)| {
@@ -81,29 +84,30 @@ pub(super) async fn admit(
     Ok(())
 }
 
-/// Lets a template or a repository have an unused volume again, unless the guests of a space have not had it. That
-/// includes former guests, who may have left a program behind.
-async fn admit_declared(
+/// Returns the sets of the unused volumes among those that a start declares, by name and mount point. Fails if the guests
+/// of the space have not had one. That includes former guests, who may have left a program behind.
+pub(crate) fn check_declared(
     context: &Context,
     space: &Doc<Space>,
-    template: &Template,
-) -> Result<(), Failure> {
-    let mut names = old_files(&context.replica, space);
+    volumes: &BTreeMap<String, String>,
+) -> Result<Vec<AsideSet>, Failure> {
+    let (mut names, mut sets) = (old_files(&context.replica, space), Vec::new());
     names.retain(|name| SystemVolume::parse(name).is_none());
     for name in names {
-        let Some(path) = template.volumes.get(&name) else { continue };
+        let Some(path) = volumes.get(&name) else { continue };
         let set = last_set(&context.replica, space.id(), &Tree::Volume(name.clone()));
-        let files = [Readers::from(&set)];
+        let suits_guests = check_guests(context, space.id(), &[Readers::from(&set)]).is_ok();
         let suits_former_guests = set.was_shared || !hides_old_files(space);
-        if !suits_former_guests || check_guests(context, space.id(), &files).is_err() {
-            let space = &space.name;
+        if !suits_guests || !suits_former_guests {
+            let (space, first) =
+                (&space.name, if suits_guests { "" } else { "end the shares, then " });
             return Err(Failure(format!(
                 "the space would use volume {name} again, which can have files from before a share: its owner must \
-                 end the shares, then attach it with `knot volume attach {space}:{name} {space} {path}`, or give up \
-                 the files with `knot volume delete {space}:{name}`"
+                 {first}attach it with `knot volume attach {space}:{name} {space} {path}`, or give up the files with \
+                 `knot volume delete {space}:{name}`"
             )));
         }
-        admit_files(context, space.id(), &files).await?;
+        sets.push(set);
     }
-    Ok(())
+    Ok(sets)
 }
