@@ -52,6 +52,7 @@ pub(super) async fn run(
     let Restore { from, path, delete, volumes, service, new, wait } = options;
     let mut from = from.resolve(context, client).await?;
     let before: Space = client.get(&routes::GET_SPACE.at([&from.space])).await?.value;
+    let term = before.term;
     let expectation = match new {
         Some(_) => Expectation::new(Goal::Running, None),
         None => Expectation::new(Goal::Restarted, Some(&before)),
@@ -94,7 +95,9 @@ pub(super) async fn run(
         return context.output.show(&space.raw, |_| format!("Restored {}\n{undo}", clean(path)));
     }
     if request.name.is_none() && context.shows_progress() {
-        eprintln!("To undo this, restore the replaced files from `knot backup ls {name}`");
+        // Only a restore of all files begins a new term.
+        let is_whole = space.value.term > term;
+        eprintln!("{}", undoing_restart(&name, is_whole, &space.value.shares));
     }
     if space.value.desired != Desired::Running {
         return context.output.show(&space.raw, |_| {
@@ -109,4 +112,27 @@ pub(super) async fn run(
 fn undoing(undo: &UndoRestore) -> String {
     let (id, delete) = (clean(&short(&undo.backup)), if undo.delete { " --delete" } else { "" });
     format!("To undo this, restore the same with `--backup {id}{delete}`\n")
+}
+
+/// Returns the line that says how to undo any other restore. No guest may have the set with all files of a space.
+fn undoing_restart(name: &str, is_whole: bool, shares: &[String]) -> String {
+    let first = match is_whole && !shares.is_empty() {
+        true => format!("end the shares with `knot space unshare {name} USER`, then "),
+        false => String::new(),
+    };
+    format!("To undo this, {first}restore the replaced files from `knot backup ls {name}`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_undoing_a_restore_of_all_files_needs_the_end_of_the_shares() {
+        let shares = ["bert".to_owned()];
+        assert!(undoing_restart("app", true, &shares).contains("`knot space unshare app USER`"));
+        let plain = "To undo this, restore the replaced files from `knot backup ls app`";
+        assert_eq!(undoing_restart("app", false, &shares), plain);
+        assert_eq!(undoing_restart("app", true, &[]), plain);
+    }
 }
