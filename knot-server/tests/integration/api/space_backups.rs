@@ -19,7 +19,10 @@ use reqwest::Method;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::api::fixture::{HttpResponse, Server, start_server};
+use crate::api::{
+    fixture::{HttpResponse, Server, start_server},
+    repositories::page,
+};
 
 const TEMPLATE: &str = "name: box\nplatform: docker\nimage: x\nvolumes: {data: /data}\n";
 
@@ -271,6 +274,9 @@ async fn a_guest_gets_only_backups_that_began_after_the_share() {
     };
     change("shares").await;
     assert_hidden().await;
+    let browser = server.sign_in_browser("bert").await;
+    let tab = page(&browser, &format!("/spaces/{space}/backups")).await;
+    assert!(tab.contains("no backups that you can use"), "{tab}");
 
     // Now the clock is far behind.
     stored.snapshot.time = Timestamp(1);
