@@ -188,8 +188,7 @@ fn the_home_completes_an_emptying_after_its_crash() {
     request.wait().unwrap();
     scene.site_mut().cluster.run(0);
     scene.wait_until_running(&space);
-    let undo = format!("--volume {volume}-old-1={volume}");
-    assert_has(scene.knot(&format!("space show {space}")), &[&undo]);
+    assert_has(scene.knot(&format!("space show {space}")), &["volumes that no service uses"]);
     let read = format!(
         "cd /.volumes; ls -d {volume}-old-*; cat {volume}-old-1/row; cd {volume}; ls; \
          echo new > row; wget -qO- db:5432/row"

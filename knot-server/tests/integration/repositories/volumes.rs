@@ -44,16 +44,17 @@ fn a_renamed_service_gets_its_rows_back_from_the_list_in_the_notice() {
     scene.rebuild(&space);
     scene.wait_until_saved(&space);
     assert_eq!(rows("postgres"), "postgres\n");
-    let parts = ["was created for service postgres", "the volume image-db-data-"];
+    let parts = ["was created for service postgres", "volumes that no service uses"];
     let shown = scene.knot(&format!("space show {space}"));
     assert_has(&shown, &parts);
-    assert!(!shown.contains("image-db-spare-"), "an empty volume is announced: {shown}");
-    let mut words = shown.split_whitespace();
-    let name = words.find(|word| word.starts_with("image-db-data-")).expect(&shown);
+    let all = set_aside(&scene.site.cluster.get(0, &format!("/spaces/{space}/backups")).ok());
+    let names = Vec::from_iter(all.iter().filter_map(|one| one["name"].as_str()));
+    let named = |start: &str| names.iter().copied().find(|name| name.starts_with(start));
+    assert_eq!(named("image-db-spare-"), None, "an empty volume is kept");
+    let name = named("image-db-data-").expect("the volume is not listed");
     let local = tempfile::tempdir().unwrap();
     scene.knot(&format!("cp --unused {space}:/.volumes/{name}/rows {}", local.path().display()));
     assert_eq!(std::fs::read_to_string(local.path().join("rows")).unwrap(), "db\n");
-    let all = set_aside(&scene.site.cluster.get(0, &format!("/spaces/{space}/backups")).ok());
     let found = all.iter().find(|one| one["name"] == name).unwrap();
     let (id, target) = (found["set"]["id"].as_str().unwrap(), found["target"].as_str().unwrap());
     scene.knot(&format!("backup restore {space} --backup {id} --volume {name}"));
@@ -62,7 +63,7 @@ fn a_renamed_service_gets_its_rows_back_from_the_list_in_the_notice() {
     let is_its_row = |row: &str| row.split_whitespace().take(2).eq([name, space.as_str()]);
     assert!(!listed.lines().any(is_its_row), "{listed}");
     let shown = scene.knot(&format!("space show {space}"));
-    assert!(!shown.contains("no service uses it"), "{shown}");
+    assert!(!shown.contains("no service uses"), "{shown}");
 
     // The replaced files are set aside in turn.
     take_back(&scene, &space, target, target);

@@ -145,9 +145,11 @@ pub(crate) fn volumes_not_restored(names: &[String], why: &str) -> SpaceNotice {
     new(NoticeTopic::VolumeRestored, &names, message)
 }
 
+/// The message is the same for each volume, so users read it once. Guests read it too, but see no sets.
 pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
-    let message =
-        format!("the volume {name} is kept, but no service uses it: see `knot backup ls {space}`");
+    let message = format!(
+        "the space keeps volumes that no service uses: its owner can list them with `knot backup ls {space}`"
+    );
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
 

@@ -139,7 +139,7 @@ fn a_set_is_taken_back_once_and_that_is_undone_wherever_its_home_is_killed() {
             assert_eq!(world.mounts().unwrap().remove("/data").unwrap(), directory);
             assert_eq!(only_set(world, AsideReason::Replaced).await.disks.len(), 1);
             assert_eq!(world.volumes(0).len(), 2);
-            assert!(!world.notice().contains("no service uses it"), "{}", world.notice());
+            assert!(!world.notice().contains("no service uses"), "{}", world.notice());
         });
     }
 }

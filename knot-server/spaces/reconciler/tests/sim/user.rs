@@ -12,7 +12,7 @@ use knot_core::{
     schema::Edit,
 };
 use knot_engine::State;
-use knot_records::SpaceStatus;
+use knot_records::{NoticeTopic, SpaceStatus};
 
 use crate::{
     oracle::{Files, read_files},
@@ -46,6 +46,12 @@ impl World {
     /// Returns the notices that users see about the space.
     pub(crate) fn notice(&self) -> String {
         self.status().notice.map(|notice| notice.message).unwrap_or_default()
+    }
+
+    /// Returns whether the notice about unused volumes stands for this one.
+    pub(crate) fn warns_of_unused(&self, volume: &str) -> bool {
+        let (all, subject) = (self.status().notices, format!("volumes/{volume}"));
+        all.iter().any(|one| one.topic == NoticeTopic::VolumeHidden && one.subject == subject)
     }
 
     async fn request(

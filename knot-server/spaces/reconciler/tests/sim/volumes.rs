@@ -61,8 +61,8 @@ fn a_dropped_volume_is_hidden_until_it_is_attached_or_deleted() {
         world.declare(&[("other", "/data")]).await;
         world.restart_space().await;
         let notice = world.notice();
-        let expected = "the volume data is kept, but no service uses it: see `knot backup ls dev`";
-        assert!(notice.contains(expected), "{notice}");
+        let expected = "that no service uses: its owner can list them with `knot backup ls dev`";
+        assert!(notice.contains(expected) && world.warns_of_unused("data"), "{notice}");
         world.attach("data", "/old").await;
         world.restart_space().await;
         let old = world.mounts().unwrap().remove("/old").unwrap();
@@ -163,7 +163,7 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
             assert!(is_exchanged(world, unused) && !is_exchanged(world, "other"));
             assert!(world.volume_status("other", 0).archived.is_empty());
         }
-        assert!(world.notice().contains("other-old-2 is kept"), "{}", world.notice());
+        assert!(world.warns_of_unused("other-old-2"), "{}", world.notice());
         world.discard("other-old-2").await;
         world.until("the removal", |world| (world.volumes(0).len() == 1).then_some(())).await;
         world.assert_files(&[("work", "draft")]);
@@ -207,7 +207,7 @@ fn a_restart_empties_a_volume_once_wherever_its_home_is_killed() {
             };
             world.until("the restart", |world| runs_again(world).then_some(())).await;
             world.assert_files(&[]);
-            assert!(world.notice().contains("data-old-1 is kept"), "{}", world.notice());
+            assert!(world.warns_of_unused("data-old-1"), "{}", world.notice());
 
             world.write("work", "draft");
             world.restart_space().await;
@@ -365,7 +365,8 @@ fn a_volume_keeps_its_files_if_the_start_no_longer_uses_its_target() {
         world.restart_space().await;
         assert!(world.volume_status("other-old-1", 0).engine_id.is_some());
         let notice = world.notice();
-        assert!(notice.contains("other-old-1 is kept"), "{notice}");
+        assert!(world.warns_of_unused("other-old-1") && world.warns_of_unused("other"), "{notice}");
+        assert_eq!(notice.matches("that no service uses").count(), 1, "{notice}");
     });
 }
 
@@ -384,9 +385,9 @@ fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
 fn the_notice_about_an_unused_volume_ends_with_its_deletion() {
     play(6, async |world| {
         replace_files(world).await;
-        assert!(world.notice().contains("other-old-1 is kept"), "{}", world.notice());
+        assert!(world.warns_of_unused("other-old-1"), "{}", world.notice());
         world.discard("other-old-1").await;
-        let has_ended = |world: &World| !world.notice().contains("other-old-1");
+        let has_ended = |world: &World| !world.warns_of_unused("other-old-1");
         world.until("the end of the notice", |world| has_ended(world).then_some(())).await;
     });
 }

@@ -97,11 +97,11 @@ fn the_owner_can_attach_and_delete_a_dropped_volume() {
     site.shell("dev", "echo thesis > data/work");
     apply(&site, "volumes: {other: /data}");
     site.knot("space restart dev");
-    assert!(site.knot("space show dev").contains("knot volume attach dev:data dev PATH"));
+    assert!(site.knot("space show dev").contains("volumes that no service uses"));
     site.knot("volume attach dev:data dev /old");
     site.knot("space restart dev");
     assert_eq!(site.shell("dev", "cat old/work"), "thesis\n");
-    assert!(!site.knot("space show dev").contains("hidden"));
+    assert!(!site.knot("space show dev").contains("no service uses"));
 
     site.knot("volume detach dev:data");
     site.knot("space restart dev");
