@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Author, Id},
     model::{Placement, Reattach, Source, Space, SystemVolume, Template, Tree, Volume},
@@ -60,13 +61,27 @@ pub(crate) async fn declare(
 }
 
 /// Like [`declare`], for a volume that a move, a copy or a restore has filled. Only a restore makes an unused one count
-/// as used, because the configuration in the backup may need it.
+/// as used, because the configuration in the backup may need it. An undelete leaves it as it was, and so in its set.
 pub(crate) async fn declare_filled(
     context: &Context,
     space: &Doc<Space>,
     template: &Template,
     spec: &VolumeSpec,
 ) -> Result<(), EditError> {
+    if let Some(earlier) = dropped_before_undelete(&context.replica, space, &spec.name) {
+        declare_as(context, space, template, spec, true).await?;
+        let id = Volume::id_of(space.id(), &spec.name);
+        let edit = context.replica.edit(id, Author::Server(context.me), move |edit| {
+            edit.set_sparse(Volume::path, earlier.path.clone());
+            edit.set_sparse(Volume::is_returning, earlier.is_returning);
+            edit.set_sparse(Volume::exchanged, earlier.exchanged);
+            edit.set_sparse(Volume::successor, earlier.successor.clone());
+            edit.set_sparse(Volume::service, earlier.service.clone());
+            edit.set_sparse(Volume::service_path, earlier.service_path.clone());
+            Ok(())
+        });
+        return edit.await.map(drop);
+    }
     let source = space.awaited_original().unwrap_or(space.id());
     let is_unused = space.fill.source == Source::Copy
         && space.files_from_copy().is_none()
@@ -74,6 +89,28 @@ pub(crate) async fn declare_filled(
         && (!template.volumes.contains_key(&spec.name) || hides_old_files(space))
         && is_old(&context.replica, source, &Tree::Volume(spec.name.clone()));
     declare_as(context, space, template, spec, is_unused).await
+}
+
+/// Returns the earlier document of a dropped volume, if an undeleted space gets its first files from a backup of that time.
+fn dropped_before_undelete(
+    replica: &Replica,
+    space: &Doc<Space>,
+    name: &str,
+) -> Option<Doc<Volume>> {
+    let Source::Snapshot(reference) = &space.fill.source else { return None };
+    let is_first = space.predecessor().is_some()
+        && space.filled == Placement::default()
+        && !space.given_volumes.contains(&Volume::id_of(space.id(), name));
+    if !is_first || SystemVolume::parse(name).is_some() {
+        return None;
+    }
+    let mut backups = catalogue::of_space(replica, space.id()).into_iter();
+    let backup = backups.find(|one| one.reference == *reference && one.space != space.id())?;
+    let id = Volume::id_of(backup.space, name);
+    let earlier = replica.get(id).or_else(|| replica.deleted(id))?;
+    // Such a volume had no files, so those of the backup are from the time of its use.
+    let was_emptied = earlier.exchanged && earlier.successor.is_empty();
+    (earlier.dropped && !was_emptied).then_some(earlier)
 }
 
 async fn declare_as(

@@ -31,6 +31,35 @@ fn no_copy_is_under_way_before_the_files_are_restored() {
 }
 
 #[test]
+fn unused_volumes_stay_in_their_sets_if_a_backup_brings_them_back() {
+    play(72, async |world| {
+        save_on_the_only_keeper(world).await;
+        for _ in 0..2 {
+            let backup = world.back_up().await;
+            world.request_volume("data", &backup).await;
+            world.restart_space().await;
+        }
+        world.back_up().await;
+        let sets = |world: &World| {
+            Vec::from_iter(world.sets().into_iter().map(|one| {
+                let target = one.disks[0].target(world.replica()).map(|to| to.name.clone());
+                (one.set, one.disks.len(), target)
+            }))
+        };
+        let before = sets(world);
+        assert_eq!(before.len(), 2);
+        world.delete().await;
+        world.wait_until_gone().await;
+        let last = world.backups().remove(0);
+        world.undelete_with(Some(last)).await;
+        world.until("the same sets", |world| (sets(world) == before).then_some(())).await;
+        world.settle().await;
+        world.assert_files(&[("old", "old")]);
+        assert_eq!(sets(world), before);
+    });
+}
+
+#[test]
 fn the_volumes_return_if_the_last_backup_does_not_fit_and_the_earlier_one_counts() {
     play(61, async |world| {
         let earlier = save_on_the_only_keeper(world).await.reference;
