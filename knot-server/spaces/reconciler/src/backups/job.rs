@@ -369,11 +369,12 @@ impl Backup<'_> {
         };
         // A repeated backup of archives has the same moment, and so takes the place of the earlier one.
         let time = self.repeated().and_then(|earlier| earlier.time).unwrap_or(time);
-        let good = facts
-            .record
-            .snapshots
-            .iter()
-            .rfind(|one| has_all_trees(one) && one.files_of == files_of);
+        // The backup of a set has other volumes than those of the space, so neither shows a loss in the other.
+        let good = facts.record.snapshots.iter().rfind(|one| {
+            ![reason, one.reason].contains(&BackupReason::Archived)
+                && has_all_trees(one)
+                && one.files_of == files_of
+        });
         // A former owner may have emptied the space on purpose.
         let good = good.filter(|good| good.owner.is_none_or(|user| user == facts.space.owner()));
         if let Some(good) =

@@ -171,6 +171,35 @@ fn the_backup_of_a_replaced_set_does_not_count_as_the_last_files_of_a_broken_mov
 }
 
 #[test]
+fn the_backup_of_an_empty_set_is_complete() {
+    play(12, async |world| {
+        world.enable_store().await;
+        world.start().await;
+        world.write("work", "thesis");
+        let snapshot = world.back_up().await;
+        // From now on, the backups of the space and of its sets name the same placement.
+        world.restore(&snapshot).await;
+        world.back_up().await;
+        world.oracle.lock().chosen(world.space.uuid(), Files::new());
+        world.declare(&[("other", "/data")]).await;
+        world.restart_space().await;
+        let set_with = |world: &World, reason: AsideReason| {
+            world.sets().into_iter().find(|one| one.set.reason == reason)
+        };
+        let set = world.until("the set", |world| set_with(world, AsideReason::Undeclared)).await;
+        world.oracle.lock().chosen(world.space.uuid(), files(&[("work", "thesis")]));
+        world.request_disk("other", &set).await;
+        world.restart_space().await;
+        let find = |world: &World| {
+            let saved = set_with(world, AsideReason::Replaced)?.set.saved?;
+            world.backups().into_iter().find(|one| one.reference == saved)
+        };
+        let backup = world.until("the backup of the set", find).await;
+        assert!(backup.files == 0 && backup.is_complete(), "{backup:?}");
+    });
+}
+
+#[test]
 fn an_undeleted_space_keeps_its_sets_before_it_has_volumes_again() {
     for is_away in [false, true] {
         play(1, async |world| {
