@@ -13,7 +13,9 @@ use knot_records::{ServerStatus, VolumeStatus};
 use knot_server_http::http::causality::recent;
 use knot_server_rules::spaces::{
     repository::implied_volumes,
-    volumes::{expected_engine_id, may_see, records, unused::is_unused, visible},
+    volumes::{
+        expected_engine_id, may_see, predates_undelete, records, unused::is_unused, visible,
+    },
 };
 use knot_server_state::{
     access::{
@@ -23,8 +25,13 @@ use knot_server_state::{
     app::{App, Reachability, cluster::server_name},
 };
 
-/// The cause that marks the volumes of a deleted space, whose name a new space may have.
-const SPACE_DELETED: &str = "its space is deleted";
+/// Returns the cause that marks a volume of a deleted space, whose name a new or the undeleted space may have.
+fn deletion_mark(app: &App, volume: &model::Volume) -> &'static str {
+    match predates_undelete(app, volume) {
+        true => "from before its space was undeleted",
+        false => "its space is deleted",
+    }
+}
 
 /// Returns the volumes that a caller may see, including archived ones, sorted by space and name.
 pub fn all(
@@ -58,7 +65,10 @@ pub fn show_all(
             && volume.dropped
             && volume.path.is_empty()
             && shown.engine_id.is_empty();
-        (!is_only_a_name).then_some(shown).into_iter().chain(archived)
+        // The undeleted space gets these files: in its own volume, or as a set if no backup has them.
+        let is_superseded =
+            !volume.keep && volume.is_declared(volume.id()) && predates_undelete(app, volume);
+        (!is_only_a_name && !is_superseded).then_some(shown).into_iter().chain(archived)
     });
     let mut volumes: Vec<Volume> = rows.collect();
     volumes.sort_by(|a, b| (&a.space, &a.name, &a.id).cmp(&(&b.space, &b.name, &b.id)));
@@ -137,8 +147,8 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
         unused,
         cause: match (deleted.is_some(), cause) {
             (false, cause) => cause,
-            (true, Some(cause)) => Some(format!("{SPACE_DELETED}; {cause}")),
-            (true, None) => Some(SPACE_DELETED.to_owned()),
+            (true, Some(cause)) => Some(format!("{}; {cause}", deletion_mark(app, volume))),
+            (true, None) => Some(deletion_mark(app, volume).to_owned()),
         },
     }
 }
@@ -155,7 +165,7 @@ fn archived(
     }
     let current = expected_engine_id(app, volume);
     let cause = match app.replica.deleted(volume.space) {
-        Some(_) => SPACE_DELETED,
+        Some(_) => deletion_mark(app, volume),
         None => "archived when its former space got a new volume; kept until you delete the volume",
     };
     let mut rows = Vec::new();

@@ -240,6 +240,25 @@ async fn the_volumes_of_a_deleted_space_are_marked() {
 }
 
 #[tokio::test]
+async fn an_undeleted_space_has_each_volume_once_unless_the_earlier_one_is_kept() {
+    let (server, anna, _) = server_with_users().await;
+    let (_, old) = space_with_archived(&server, &anna, &[]).await;
+    anna.delete("/spaces/web").await.ok();
+    // No home ends the earlier document, as after an undelete from a backup.
+    let new = anna.post("/spaces/web/undelete", json!({})).await.ok()["id"].take();
+    let list = anna.get("/volumes").await.ok();
+    let spaces = list["volumes"].as_array().unwrap().iter().map(|one| one["space_id"].clone());
+    assert_eq!(Vec::from_iter(spaces), [new]);
+
+    let kept = patch(&anna, &format!("/volumes/{old}"), json!({"keep": true})).await.ok();
+    assert_eq!(kept["cause"], "from before its space was undeleted");
+    assert_eq!(anna.get("/volumes").await.ok()["volumes"].as_array().unwrap().len(), 2);
+    let attach = json!({"space": "web", "path": "/old"});
+    let refused = anna.post(&format!("/volumes/{old}/attach"), attach).await;
+    assert!(refused.text.contains("before its space was undeleted"), "{}", refused.text);
+}
+
+#[tokio::test]
 async fn only_admins_see_orphaned_volumes() {
     let (server, anna, _) = server_with_users().await;
     let id = Id::<knot_core::model::Server>::from_uuid(server.replica.me().0);

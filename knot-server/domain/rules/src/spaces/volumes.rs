@@ -5,6 +5,7 @@ pub mod attach;
 pub mod unused;
 
 use knot_api::{CreateVolume, EditVolume};
+use knot_backups::volumes::lineage;
 use knot_core::{
     id::{Id, ServerId},
     model::{Server, SystemVolume, Volume},
@@ -277,16 +278,27 @@ fn retained(app: &App, caller: &Caller, key: &str) -> Vec<Doc<Volume>> {
     volumes
 }
 
-/// Returns an error while a volume waits for an undelete of its space.
+/// Returns whether a volume belongs to an earlier id of a space that was undeleted.
+pub fn predates_undelete(app: &App, volume: &Volume) -> bool {
+    app.replica.tombstone(volume.space).is_some()
+        && lineage::last_id(&app.replica, volume.space) != volume.space
+}
+
+/// Returns an error while the deleted space of a volume retains it.
 fn refuse_if_retained(app: &App, volume: &Volume) -> Result<(), Problem> {
     if app.replica.tombstone(volume.space).is_none() {
         return Ok(());
     }
-    Err(in_use(format!(
-        "{} belongs to a deleted space: undelete that space, or end its retention with \
-         `knot space discard`, which frees a kept volume",
-        volume.name
-    )))
+    let reason = match predates_undelete(app, volume) {
+        true => {
+            "is from before its space was undeleted: use that space's volume; a kept one is free once its retention ends"
+        }
+        false => {
+            "belongs to a deleted space: undelete that space, or end its retention with \
+                  `knot space discard`, which frees a kept volume"
+        }
+    };
+    Err(in_use(format!("{} {reason}", volume.name)))
 }
 
 /// Returns the name on the engine that the volume should have according to its document.

@@ -88,7 +88,12 @@ impl Followed for ListedVolume {
                 let namesakes = |space: Doc<Space>| {
                     Among::Owner(space.owner()).named(replica, &space.name).take(usize::MAX).docs
                 };
-                (volumes_of(replica, id), replica.get(id).map(namesakes).unwrap_or_default())
+                // An undelete changes the rows of the previous id.
+                let space = replica.get(id).or_else(|| replica.deleted(id));
+                let previous = space.and_then(|space| space.predecessor());
+                let ids = [id].into_iter().chain(previous);
+                let volumes = Vec::from_iter(ids.flat_map(|id| volumes_of(replica, id)));
+                (volumes, replica.get(id).map(namesakes).unwrap_or_default())
             }
             (_, Changed::Record(_)) => return Stale::NONE,
             (User::KIND, _) => {
