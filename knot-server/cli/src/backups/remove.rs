@@ -1,7 +1,7 @@
 //! `knot backup rm`: deletes files that a space has set aside, or ends the notice about newer work.
 
 use clap::Args;
-use knot_api::{Desired, SetAside, Space, SpaceBackup, SpaceBackups, Volumes, routes};
+use knot_api::{Desired, OtherCopy, SetAside, Space, SpaceBackup, SpaceBackups, Volumes, routes};
 use serde_json::json;
 
 use super::POLL_INTERVAL;
@@ -13,6 +13,10 @@ use crate::{
     spaces::{Consent, Wait, agrees},
     text::clean,
 };
+
+/// The consequence of removing newer work.
+const END_OF_NOTICE: &str =
+    "This ends the notice about newer work in this backup, which can then expire";
 
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
@@ -35,7 +39,12 @@ pub(super) async fn run(
     let list = routes::LIST_BACKUPS.at([&space]);
     // A deleted space has no list.
     let rows = match client.get::<SpaceBackups>(&list).await {
-        Err(failure) if failure.has_code("not_found") => None,
+        Err(failure) if failure.has_code("not_found") => {
+            if !is_archived(client, &id).await? {
+                return Err(failure);
+            }
+            None
+        }
         response => Some(response?.value.backups),
     };
     let mut removable =
@@ -47,7 +56,8 @@ pub(super) async fn run(
         (None, _) => format!("This permanently deletes the archived volume {id}"),
         (_, Some(row)) => loss(row),
         (_, None) => {
-            format!("This permanently deletes any files that {space} has set aside as {id}")
+            let found: Space = client.get(&routes::GET_SPACE.at([&space])).await?.value;
+            loss_of_copy(&found.other_copies, &space, &id)?
         }
     };
     if !agrees(context, &consent, &result("kept"), clean(&consequence) + "\n").await? {
@@ -75,10 +85,7 @@ pub(super) async fn run(
                 let deleting = client.get::<SpaceBackups>(&list).await?.value.deleting;
                 set.volumes.iter().any(|one| deleting.contains(&one.engine_id))
             }
-            None => {
-                let all: Volumes = client.get(&routes::LIST_VOLUMES.at([])).await?.value;
-                all.volumes.iter().any(|one| one.engine_id == id)
-            }
+            None => is_archived(client, &id).await?,
         };
         if !remains {
             break;
@@ -95,13 +102,49 @@ pub(super) async fn run(
     context.output.show(&result("gone"), |_| format!("Deleted the files of {shown}\n"))
 }
 
+/// Returns whether the list of volumes has an archive with this id on its engine.
+async fn is_archived(client: &Client, id: &str) -> Result<bool, Failure> {
+    let all: Volumes = client.get(&routes::LIST_VOLUMES.at([])).await?.value;
+    Ok(all.volumes.iter().any(|one| one.engine_id == id && one.state == "archived"))
+}
+
+/// Like [`loss`], for an id without a row. Fails unless it names another copy, whose files may not be listed yet.
+fn loss_of_copy(copies: &[OtherCopy], space: &str, id: &str) -> Result<String, Failure> {
+    match copies.iter().find(|copy| copy.id.starts_with(id)) {
+        Some(copy) if copy.backup.is_some() => Ok(END_OF_NOTICE.to_owned()),
+        Some(copy) => {
+            Ok(format!("This permanently deletes the files of the copy on {}", copy.server))
+        }
+        None => {
+            let detail = format!(
+                "cannot delete `{id}`: `knot backup ls {space}` shows you no set or newer work with this id, and \
+                 backups expire by themselves"
+            );
+            Err(Failure::with_status(404, "not_found", "Not Found", &detail))
+        }
+    }
+}
+
 /// Returns what the removal of a row gives up.
 fn loss(row: &SpaceBackup) -> String {
-    let Some(set) = &row.set_aside else {
-        return "This ends the notice about newer work in this backup, which can then expire"
-            .to_owned();
-    };
+    let Some(set) = &row.set_aside else { return END_OF_NOTICE.to_owned() };
     let (names, size, server) =
         (set.names(), row.size_label(), row.keeper.as_deref().unwrap_or_default());
     format!("This permanently deletes {names} on {server} (reason: {}, size: {size})", row.reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_without_a_row_announces_a_deletion_only_if_it_names_a_copy() {
+        let copies = [OtherCopy {
+            id: "7c1e09b4".to_owned(),
+            server: "beta".to_owned(),
+            ..OtherCopy::default()
+        }];
+        assert!(loss_of_copy(&copies, "app", "7c1e").unwrap().ends_with("the copy on beta"));
+        assert!(loss_of_copy(&copies, "app", "5307").unwrap_err().has_code("not_found"));
+    }
 }
