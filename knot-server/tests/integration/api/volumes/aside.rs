@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use knot_backups::keepers;
+use futures_util::stream::BoxStream;
+use knot_backups::{keepers, volumes::Source};
 use knot_core::{
+    agent::files::{Item, Stamp},
     clock::Timestamp,
     generation::Generation,
     id::Id,
-    model::{Space, Volume},
+    model::{Space, Tree, Volume},
 };
 use knot_facts::aside::removal_of_home;
 use knot_records::{AsideReason, AsideRecord, AsideSet, ServerStatus, SpaceStatus, VolumeStatus};
@@ -15,7 +17,10 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{old_files::set_aside, patch, server_with_users, space_with_archived};
-use crate::api::fixture::{Client, HttpResponse, Server};
+use crate::api::{
+    fixture::{Client, HttpResponse, Server},
+    space_backups::{OnePage, Stored},
+};
 
 /// The ids of archives on their engine.
 const ARCHIVES: [Uuid; 3] = [Uuid::from_u128(1), Uuid::from_u128(2), Uuid::from_u128(3)];
@@ -133,6 +138,41 @@ async fn an_unused_volume_goes_only_into_one_in_use() {
     assert_eq!(requests(&server, space), ["data=volumes/old"]);
     anna.delete(&format!("/spaces/{space}/backups/{id}")).await.ok();
     assert_eq!(server.replica.get(old).unwrap().discard.len(), 1);
+}
+
+/// The volume `old`, with one file.
+struct OldVolume;
+
+impl Source for OldVolume {
+    fn trees(&self) -> Vec<Tree> {
+        vec![Tree::Volume("old".to_owned())]
+    }
+
+    fn read(&self, tree: Tree, known: Vec<Stamp>) -> BoxStream<'_, Result<Item, String>> {
+        OnePage.read(tree, known)
+    }
+}
+
+#[tokio::test]
+async fn the_advice_for_a_path_outside_the_space_fits_its_volume() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &[]).await;
+    let stored = Stored::of(&server, &OldVolume).await;
+    let id = stored.give_to(&server, &space.to_string()).await;
+    let advises = async |expected: &str| {
+        let refused = restore(&anna, space, &id, json!({"path": "volumes/old/page.html"})).await;
+        assert!(refused.text.contains(expected), "{}", refused.text);
+    };
+    advises("no place for it; download").await;
+    let old = set_aside(&server, space, "old").await;
+    advises("`--volume old=NAME`").await;
+    let used = server.replica.edit(old, server.author(), |edit| {
+        edit.set(Volume::dropped, false);
+        edit.set(Volume::service, "db".to_owned());
+        Ok(())
+    });
+    used.await.unwrap();
+    advises("`--service db`").await;
 }
 
 #[tokio::test]

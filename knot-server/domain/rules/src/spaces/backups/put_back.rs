@@ -30,7 +30,7 @@ use knot_server_state::{
 };
 
 use super::{Readable, checkpoint, find_readable, open, paths::tree_of, problem};
-use crate::spaces::{before_share, change};
+use crate::spaces::{before_share, change, volumes::unused::is_unused};
 
 /// Maximum size of a file that is compared with today's, and of any other output of the agent, in bytes.
 pub const MAX_COMPARED: usize = 256 << 10;
@@ -81,11 +81,9 @@ pub async fn put_back(
         let now = app.replica.get(space.id()).unwrap_or_else(|| space.clone());
         before_share::check_restore(&now, snapshot).map(|()| now.numbered_shares())
     };
-    let (top, below) = paths.in_space(place).ok_or_else(|| {
-        let why =
-            "the space does not use this volume itself; restore all of it with --service, or download a file with `knot backup get`";
-        refuse(Code::InvalidValue, why)
-    })?;
+    let (top, below) = paths
+        .in_space(place)
+        .ok_or_else(|| refuse(Code::InvalidValue, &why_not_mounted(app, space, place)))?;
     if gaps::has_gap_in(snapshot, path) {
         let why = "this backup could not read all of it; name a part of it, or another backup";
         return Err(refuse(Code::InvalidValue, why));
@@ -148,6 +146,23 @@ pub async fn put_back(
             Err(refuse(Code::Forbidden, "you no longer have access to the space"))
         }
     }
+}
+
+/// Returns why a path of a backup has no place in a space, and how to get its files.
+fn why_not_mounted(app: &App, space: &Doc<Space>, path: &[u8]) -> String {
+    let volume = tree_of(path).and_then(|tree| app.replica.get(tree.volume(space.id())));
+    let (why, step) = match volume.filter(|one| SystemVolume::parse(&one.name).is_none()) {
+        Some(one) if is_unused(app, &one) => (
+            "this volume is unused",
+            format!("restore its set with `--volume {}=NAME`, or ", one.name),
+        ),
+        Some(one) if !one.dropped && !one.service.is_empty() => (
+            "only a service has this volume",
+            format!("restore all of it with `--service {}`, or ", one.service),
+        ),
+        _ => ("the space has no place for it", String::new()),
+    };
+    format!("{why}; {step}download a file with `knot backup get`")
 }
 
 /// Returns whether a file at a path did not exist if a snapshot lacks it. Of a system, a snapshot has only the changes.
