@@ -83,6 +83,22 @@ impl SetAside {
     pub fn names(&self) -> String {
         Vec::from_iter(self.volumes.iter().map(|one| one.name.as_str())).join(", ")
     }
+
+    /// Returns the names of what a restore replaces. It is empty if users must choose a volume first.
+    pub fn replaced(&self) -> String {
+        // A home directory or an attached volume returns to its own place.
+        let names = self.volumes.iter().filter_map(|one| match one.targets.is_empty() {
+            true => Some(one.name.as_str()),
+            false => one.target.as_deref(),
+        });
+        Vec::from_iter(names).join(", ")
+    }
+
+    /// Returns whether users can restore a part of the files, or put them into another volume.
+    pub fn has_choice(&self) -> bool {
+        let has_parts = self.volumes.len() > 1;
+        self.volumes.iter().any(|one| one.targets.iter().any(|to| has_parts || !one.suggests(to)))
+    }
 }
 
 /// A volume or a home directory that was set aside.

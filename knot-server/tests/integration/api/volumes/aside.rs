@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::{old_files::set_aside, patch, server_with_users, space_with_archived};
 use crate::api::{
     fixture::{Client, HttpResponse, Server},
+    pages::open,
     space_backups::{OnePage, Stored},
 };
 
@@ -138,6 +139,23 @@ async fn an_unused_volume_goes_only_into_one_in_use() {
     assert_eq!(requests(&server, space), ["data=volumes/old"]);
     anna.delete(&format!("/spaces/{space}/backups/{id}")).await.ok();
     assert_eq!(server.replica.get(old).unwrap().discard.len(), 1);
+}
+
+#[tokio::test]
+async fn the_page_names_what_a_set_replaces_and_offers_only_real_choices() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &ARCHIVES[..1]).await;
+    let path = format!("/spaces/{space}/backups");
+    let page = open(&server, &path, Some("anna")).await.text;
+    assert!(page.contains("data-replaced=\"data\""), "{page}");
+    assert!(!page.contains("Put the files of"), "{page}");
+    set_aside(&server, space, "old").await;
+    let page = open(&server, &path, Some("anna")).await.text;
+    assert_eq!(page.matches("data-replaced=").count(), 1, "{page}");
+    assert!(
+        page.contains("Put the files of old") && !page.contains("Restore one volume"),
+        "{page}"
+    );
 }
 
 /// The volume `old`, with one file.
