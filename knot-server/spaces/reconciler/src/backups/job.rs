@@ -443,8 +443,8 @@ impl Backup<'_> {
     /// Returns whether any tree of the backup can have files that are older than each share.
     fn may_have_unknown_files(&self) -> bool {
         let Self { context, facts, .. } = self;
-        // Only a start finds out which of the volumes that have arrived are unused.
-        let started = facts.status.generation;
+        // Only a successful start finds out which of the volumes that have arrived are unused.
+        let started = facts.status.last_run();
         let has_started = started.n > 0 && started.term >= facts.space.volumes_reset_at.term;
         let returning = knot_facts::put_away::returning(&context.replica, facts.id);
         self.reason == BackupReason::Archived || !has_started || !returning.is_empty()
