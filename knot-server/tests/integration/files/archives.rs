@@ -93,7 +93,7 @@ fn archives_count_and_stay_until_the_last_home_ends_the_retention() {
 
 #[test]
 #[ignore = "slow"]
-fn a_former_home_that_was_away_removes_the_files_of_a_deleted_space() {
+fn a_former_home_that_was_away_removes_the_volumes_of_a_deleted_space() {
     let (mut cluster, id) = start([24, 0]);
     cluster.knot(1, "space stop dev");
     cluster.kill(0);
@@ -107,5 +107,7 @@ fn a_former_home_that_was_away_removes_the_files_of_a_deleted_space() {
         (cluster.get(1, "/volumes").ok()["volumes"] == json!([])).then_some(())
     });
     cluster.run(0);
-    eventually("all files to go", || held(&cluster, 0).is_empty().then_some(()));
+    // No document says when the retention of a home directory ends, so that stays for the server's own 24 hours.
+    eventually("the volumes to go", || (held(&cluster, 0).len() == 1).then_some(()));
+    assert!(!held(&cluster, 0)[0].starts_with(cluster.servers[0].data.join("volumes")));
 }

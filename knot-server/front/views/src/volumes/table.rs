@@ -84,7 +84,7 @@ impl Followed for ListedVolume {
         let (volumes, spaces) = match (subject.kind, changed) {
             (Volume::KIND, _) => return Stale::of([subject]),
             (Space::KIND, _) => {
-                let id = Id::from_uuid(subject.uuid);
+                let id = Id::<Space>::from_uuid(subject.uuid);
                 let namesakes = |space: Doc<Space>| {
                     Among::Owner(space.owner()).named(replica, &space.name).take(usize::MAX).docs
                 };

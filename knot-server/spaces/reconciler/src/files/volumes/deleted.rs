@@ -19,7 +19,7 @@ use super::{
     trees::is_recorded,
     twins, undeleted,
 };
-use crate::context::Context;
+use crate::context::{Context, own_images};
 
 /// Removes the archives of a volume that a user has given up, and its own files if it is dropped and deleted. The
 /// document stays, because the template may declare the name again.
@@ -87,10 +87,26 @@ pub(super) async fn remove_volumes(
         let Some(driver) = driver.filter(|_| is_due) else { continue };
         let (role, is_claimed) = (Some(Role::Current), disks::is_used(context, engine));
         if next(Disk { role, fate: Fate::Deleted, is_claimed, is_old: false }) == Step::Remove {
-            disks::remove(context, &**driver, Some(volume.id()), engine).await?;
+            remove(context, &**driver, &volume, engine).await?;
         }
     }
     Ok(())
+}
+
+/// Removes the files of a volume, and returns whether that has worked. The system of a deleted space takes its saved
+/// images along.
+async fn remove(
+    context: &Context,
+    driver: &dyn Driver,
+    volume: &Doc<Volume>,
+    engine: Uuid,
+) -> Result<bool, EditError> {
+    let is_removed = disks::remove(context, driver, Some(volume.id()), engine).await?;
+    let is_system = turn(&volume.name) < turn("");
+    if is_removed && is_system && context.replica.tombstone(volume.space).is_some() {
+        own_images::remove_images(driver, volume.space).await;
+    }
+    Ok(is_removed)
 }
 
 /// Handles the volumes of spaces that were deleted longer ago than the retention. Volumes that a
@@ -158,7 +174,7 @@ pub(super) async fn clean_up_spaces(
             Some(driver)
                 if step == Step::Remove && (mine || context.engines.responds(platform)) =>
             {
-                disks::remove(context, &**driver, Some(id), engine).await?
+                remove(context, &**driver, &volume, engine).await?
             }
             None if mine => false,
             // The space has never used it here. Its server removes it once the document is gone.
