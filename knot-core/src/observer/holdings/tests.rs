@@ -1,4 +1,4 @@
-//! What an observer copies and keeps while it applies patches.
+//! The views that an observer copies and keeps while it applies patches.
 
 use uuid::Uuid;
 

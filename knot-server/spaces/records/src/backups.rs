@@ -84,7 +84,7 @@ pub struct Snapshot {
     /// those of releases up to 0.4, have none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub guests: BTreeMap<Id<User>, u64>,
-    /// The volumes because of which `guests` lacks a share, if there are any.
+    /// The volumes that keep a share out of `guests`, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_files: Option<Box<OldFiles>>,
     /// Whether the store or the keeper has lost a part of the snapshot, or all of it. A later backup can bring that back.

@@ -1,6 +1,6 @@
 //! Decides whether a server removes a volume from its engine. This is a pure function.
 
-/// What the decision depends on.
+/// The inputs of the decision.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Disk {
     /// `None` if no record names the volume. A restored database knows fewer volumes than its engine has.
@@ -12,7 +12,7 @@ pub(super) struct Disk {
     pub(super) is_old: bool,
 }
 
-/// What the records say about a volume.
+/// The state of a volume according to the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// It has the present files of its document.
@@ -24,7 +24,7 @@ pub(super) enum Role {
     Removed,
 }
 
-/// What the documents say about a volume.
+/// The state of a volume according to the documents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     /// Nothing has ended it.
@@ -37,7 +37,7 @@ pub(super) enum Fate {
     Expired,
 }
 
-/// What becomes of a volume.
+/// The decision about a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Keep,
